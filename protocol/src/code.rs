@@ -185,6 +185,9 @@ codes! {
         CHANGE_CATALOG = 31101, "N, our own: sets or removes entries of a catalog, if they still have their revisions.";
         STAGE_CATALOG = 31102, "N, our own: a step in which a new catalog is made.";
         GET_CATALOG_STATUS = 31103, "N, our own: the size of a catalog, and what each broker set has applied.";
+        GET_CATALOG_STANDING = 31110, "B, our own: how it stands to its cluster's catalog.";
+        GET_SET_SETTINGS = 31111, "B, our own: its settings as entries of a catalog, with the passwords.";
+        JOIN_CATALOG = 31112, "B, our own: its set follows the catalog from now on.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

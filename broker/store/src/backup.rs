@@ -19,6 +19,10 @@ pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
 /// An empty file in a restored store. The broker that finds it only reads the archive, which the original may still use.
 pub const RESTORED: &str = "restored";
 
+/// An empty file in a restored store. The broker that finds it leaves its cluster's catalog, whose deletions would undo the restore.
+#[doc(hidden)]
+pub const LEAVE_CATALOG: &str = "leave-catalog";
+
 /// Refuses the store of a restore that has broken off. It would open as an empty one.
 pub(crate) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     match disk.exists(&root.join(UNFINISHED_LOG)) {
@@ -160,6 +164,7 @@ impl Restoring {
         self.write_checkpoint(first, end)?;
         replace_file(&RealDisk, &self.root.join("queues"), catalogue.as_bytes())?;
         replace_file(&RealDisk, &self.root.join(RESTORED), b"")?;
+        replace_file(&RealDisk, &self.root.join(LEAVE_CATALOG), b"")?;
         let named = RealDisk.sync_folder(&self.log_folder()).and_then(|()| {
             RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
             RealDisk.sync_folder(&self.root)

@@ -272,7 +272,7 @@ pub const TABLE: &[Row] = {
             asks: &[OtherAccounts(Inspect)],
         },
         Row {
-            what: "the broker's settings, totals and replication; the version of the accounts; check an expression",
+            what: "the broker's settings, totals, replication and standing in the catalog; the version of the accounts; check an expression",
             codes: &[
                 GET_BROKER_CONFIG,
                 GET_BROKER_RUNTIME_INFO,
@@ -281,6 +281,7 @@ pub const TABLE: &[Row] = {
                 GET_BROKER_CLUSTER_ACL_INFO,
                 GET_SYSTEM_TOPIC_LIST_FROM_BROKER,
                 GET_BROKER_HA_STATUS,
+                GET_CATALOG_STANDING,
             ],
             asks: &[],
         },
@@ -349,7 +350,7 @@ pub const TABLE: &[Row] = {
             asks: &[Cluster(Update)],
         },
         Row {
-            what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; change the master; begin a backup",
+            what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; change the master; begin a backup; join a catalog",
             codes: &[
                 UPDATE_BROKER_CONFIG,
                 UPDATE_AND_CREATE_ACL_CONFIG,
@@ -368,6 +369,8 @@ pub const TABLE: &[Row] = {
                 DETACH_FILTER,
                 BEGIN_BACKUP,
                 BACK_UP_USERS,
+                GET_SET_SETTINGS,
+                JOIN_CATALOG,
             ],
             asks: &[Cluster(Admin)],
         },
@@ -496,6 +499,8 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::BEGIN_BACKUP,
     request::READ_LOG,
     request::BACK_UP_USERS,
+    request::GET_SET_SETTINGS,
+    request::JOIN_CATALOG,
     request::PURGE_TOPIC,
     request::VERIFY_ARCHIVE,
     request::ADOPT_ARCHIVE,

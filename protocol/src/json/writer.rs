@@ -53,7 +53,7 @@ impl Writer {
     }
 
     /// Writes text that is already JSON.
-    pub(super) fn raw(&mut self, text: &str) {
+    pub(crate) fn raw(&mut self, text: &str) {
         self.out.extend_from_slice(text.as_bytes());
     }
 

@@ -23,7 +23,7 @@ use crate::report::Report;
 use crate::text;
 
 /// What a restore has made before it has finished.
-const UNFINISHED: [&str; 10] = [
+const UNFINISHED: [&str; 12] = [
     "checkpoint",
     "checkpoint.tmp",
     "abort",
@@ -32,6 +32,8 @@ const UNFINISHED: [&str; 10] = [
     "queues.tmp",
     "restored",
     "restored.tmp",
+    "leave-catalog",
+    "leave-catalog.tmp",
     STORE_FOLDER,
     UNFINISHED_LOG,
 ];

@@ -1,3 +1,7 @@
 //! A cluster's catalog: the settings that all its broker sets share.
 
+pub mod content;
+pub mod entries;
 pub mod map;
+pub mod sets;
+pub mod setting;

@@ -1,0 +1,138 @@
+//! A catalog in a reader's memory, and the edits that it wants to propose.
+
+use std::collections::BTreeMap;
+
+use super::map::{
+    ABSENT, Entry, MAX_COMMAND_BYTES, Opaque, Proposal, Reason, Refusal, Update, Version,
+    entry_bytes,
+};
+use super::setting::{Kind, Setting};
+
+/// All entries of one version of a catalog.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Content {
+    /// That version.
+    pub version: Version,
+    /// Whether the name server that has sent it checks access.
+    pub checks_access: bool,
+    /// The entries by key.
+    pub entries: BTreeMap<String, Entry>,
+}
+
+impl Content {
+    /// Takes the answer to a read. One without a catalog leaves it empty.
+    pub fn update(&mut self, update: Update) {
+        if update.is_whole || update.version.is_none() {
+            self.entries.clear();
+        }
+        for key in &update.removed {
+            self.entries.remove(key);
+        }
+        self.entries.extend(
+            update
+                .entries
+                .into_iter()
+                .map(|entry| (entry.key.clone(), entry)),
+        );
+        self.checks_access = update.checks_access;
+        self.version = update.version.unwrap_or_default();
+    }
+
+    /// The value of an entry, if there is one.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn get<T: Setting>(&self, name: &str) -> Result<Option<T>, Refusal> {
+        self.entries
+            .get(&T::KIND.key(name))
+            .map(Entry::decode)
+            .transpose()
+    }
+
+    /// The entries of one kind, in the order of their names.
+    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
+        let prefix = kind.key("");
+        let entries = self.entries.range(prefix.clone()..).map(|(_, entry)| entry);
+        entries.take_while(move |entry| entry.key.starts_with(&prefix))
+    }
+
+    /// The commands that make these edits: none if their result already holds, and one unless they are too large for that.
+    pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
+        let holds = |key: &String, value: &Option<Opaque>| {
+            self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
+        };
+        let mut proposals: Vec<Proposal> = Vec::new();
+        let mut room = 0;
+        for (key, value) in edits.values {
+            let seen = self
+                .entries
+                .get(&key)
+                .map_or(ABSENT, |entry| entry.revision);
+            let is_condition = holds(&key, &value);
+            let value = value.filter(|_| !is_condition).map(|value| value.0);
+            let bytes = entry_bytes(&key, value.as_deref().unwrap_or_default());
+            if bytes > room {
+                proposals.push(Proposal {
+                    is_urgent: edits.is_urgent,
+                    ..Proposal::new(&self.version.id)
+                });
+                room = MAX_COMMAND_BYTES;
+            }
+            room = room.saturating_sub(bytes);
+            match proposals.last_mut() {
+                Some(proposal) if is_condition => _ = proposal.expect.insert(key, seen),
+                Some(proposal) => proposal.edit(key, seen, value),
+                None => {}
+            }
+        }
+        proposals.retain(|proposal| !proposal.set.is_empty() || !proposal.remove.is_empty());
+        if let Some(first) = proposals.first_mut() {
+            first.if_revision = edits.needs_same_revision.then_some(self.version.revision);
+        }
+        proposals
+    }
+}
+
+impl Entry {
+    /// The key without its kind.
+    pub fn name(&self) -> &str {
+        self.key.split_once('/').map_or("", |(_, name)| name)
+    }
+
+    /// Reads the value.
+    ///
+    /// # Errors
+    /// It is malformed. The remark quotes nothing of it.
+    pub fn decode<T: Setting>(&self) -> Result<T, Refusal> {
+        T::decode(&self.value).map_err(|_| {
+            let remark = format!(
+                "this release cannot read the entry {} of the catalog: upgrade it",
+                self.key
+            );
+            Refusal::new(Reason::Invalid, remark)
+        })
+    }
+}
+
+/// Changes of a [`Content`]. One whose result already holds becomes a condition: that entry must not change meanwhile.
+#[derive(Clone, Debug, Default)]
+pub struct Edits {
+    /// The new values by key. `None` removes an entry.
+    pub values: BTreeMap<String, Option<Opaque>>,
+    /// See [`Proposal::is_urgent`].
+    pub is_urgent: bool,
+    /// They depend on entries that they do not name, so any other change is a conflict.
+    pub needs_same_revision: bool,
+}
+
+impl Edits {
+    /// Creates or changes an entry.
+    pub fn set<T: Setting>(&mut self, name: &str, value: &T) {
+        self.values.insert(T::KIND.key(name), Some(value.encode()));
+    }
+
+    /// Removes an entry, if there is one.
+    pub fn remove(&mut self, kind: Kind, name: &str) {
+        self.values.insert(kind.key(name), None);
+    }
+}

@@ -1,0 +1,335 @@
+//! The values of sets, topics, deleted topics and groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use crate::body::{Attributes, FullGroup, SubscriptionGroupConfig, TopicConfig, wire_enum};
+use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
+
+use super::setting::{RawFields, setting};
+
+/// How many [`Mark`]s a catalog keeps.
+pub const MAX_MARKS: usize = 5_000;
+
+wire_enum! {
+    /// What a broker set is used for.
+    #[derive(Default)]
+    pub enum SetState {
+        /// It takes topics and messages.
+        #[default]
+        Active = "active",
+        /// It takes no new topics, and is read-only in the routes.
+        Draining = "draining",
+        /// Tools no longer wait for it.
+        Retired = "retired",
+    }
+}
+
+setting! {
+    /// A broker set.
+    pub struct SetEntry: Set {
+        /// It takes no new messages.
+        sealed: bool = "sealed";
+        /// What it is used for.
+        state: SetState = "state";
+    }
+}
+
+/// A topic's queues and permission at one set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Placement {
+    /// `readQueueNums`.
+    pub read: i32,
+    /// `writeQueueNums`.
+    pub write: i32,
+    /// The permission bits.
+    pub perm: i32,
+}
+
+impl Placement {
+    /// What a set has of a topic that has [left](TopicEntry::left) it.
+    pub const NONE: Self = Self {
+        read: 0,
+        write: 0,
+        perm: 0,
+    };
+
+    /// The placement in a broker's settings.
+    pub fn of(topic: &TopicConfig) -> Self {
+        Self {
+            read: topic.read_queue_nums,
+            write: topic.write_queue_nums,
+            perm: topic.perm,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.splitn(3, ',').map(|number| number.parse().ok());
+        Some(Self {
+            read: numbers.next()??,
+            write: numbers.next()??,
+            perm: numbers.next()??,
+        })
+    }
+}
+
+/// Placements by the name of their set. Most sets of a topic have the same one, so it is written once: `{"8,8,6":"a b"}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Placements(pub BTreeMap<String, Placement>);
+
+impl Deref for Placements {
+    type Target = BTreeMap<String, Placement>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Placements {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl FromValue for Placements {
+    fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
+        let mut placements = Self::default();
+        for (numbers, sets) in value.members()?.iter() {
+            let placement = numbers
+                .as_text()
+                .and_then(Placement::parse)
+                .ok_or_else(|| numbers.mismatch("three numbers"))?;
+            let names = sets
+                .as_text()
+                .ok_or_else(|| sets.mismatch("names of sets"))?;
+            placements.extend(names.split(' ').map(|set| (unescaped(set), placement)));
+        }
+        Ok(Some(placements))
+    }
+}
+
+impl ToJson for Placements {
+    fn write(&self, writer: &mut Writer) {
+        let mut sets = BTreeMap::<Placement, Vec<String>>::new();
+        for (set, placement) in &self.0 {
+            sets.entry(*placement).or_default().push(escaped(set));
+        }
+        let mut object = writer.object();
+        for (Placement { read, write, perm }, names) in sets {
+            object.field(&format!("{read},{write},{perm}"), &names.join(" "));
+        }
+        object.end();
+    }
+}
+
+fn escaped(set: &str) -> String {
+    set.replace('%', "%25").replace(' ', "%20")
+}
+
+fn unescaped(set: &str) -> String {
+    if !set.contains('%') {
+        return set.to_owned();
+    }
+    set.replace("%20", " ").replace("%25", "%")
+}
+
+wire_enum! {
+    /// How far a resize has come.
+    #[derive(Default)]
+    pub enum ResizeStep {
+        /// Sends are paused.
+        #[default]
+        Closed = "closed",
+        /// Sends are paused, and the topic has its new write counts.
+        Switched = "switched",
+        /// Sends are paused, and the topic gets its old placements back.
+        Aborting = "aborting",
+        /// Sends go on. The read counts are lowered once those queues are consumed.
+        Shrinking = "shrinking",
+    }
+}
+
+setting! {
+    /// A change of a topic's placements that is under way.
+    pub struct Resize {
+        /// The set that is drained or resumed by it.
+        for_set: Option<String> = "forSet";
+        /// The placements before it.
+        from: Placements = "from";
+        /// A random number of the tool that drives it.
+        owner: i64 = "owner";
+        /// How far it has come.
+        step: ResizeStep = "step";
+        /// The placements after it.
+        to: Placements = "to";
+    }
+}
+
+setting! {
+    /// A topic. One for retries or dead letters has only attributes, because each set creates it on first use.
+    pub struct TopicEntry: Topic {
+        /// Its attributes.
+        attributes: Attributes = "attributes";
+        /// The sets that have deleted it without a mark, since it was last changed.
+        deleted_at: BTreeSet<String> = "deletedAt";
+        /// The sets whose placement was taken away. They keep their messages. Any other set that has the topic adds a placement.
+        left: BTreeSet<String> = "left";
+        /// Whether `topicFilterType` is `MULTI_TAG`.
+        multi_tag: bool = "multiTag";
+        /// The resize that is under way.
+        resize: Option<Resize> = "resize";
+        /// Where it is.
+        sets: Placements = "sets";
+        /// `topicSysFlag`.
+        sys_flag: i32 = "sysFlag";
+    }
+}
+
+impl TopicEntry {
+    /// Whether a resize has paused its sends.
+    pub fn is_paused(&self) -> bool {
+        self.resize
+            .as_ref()
+            .is_some_and(|resize| resize.step != ResizeStep::Shrinking)
+    }
+
+    /// Gives a set a placement.
+    pub fn place(&mut self, set: &str, placement: Placement) {
+        self.deleted_at.clear();
+        self.left.remove(set);
+        self.sets.insert(set.to_owned(), placement);
+    }
+
+    /// Takes a set's placement away, which deletes no messages.
+    pub fn leave(&mut self, set: &str) {
+        if self.sets.remove(set).is_some() {
+            self.left.insert(set.to_owned());
+        }
+    }
+}
+
+setting! {
+    /// A topic was deleted at all sets, in the revision of this entry.
+    pub struct Mark: Mark {
+        /// When, in ms since 1970.
+        at_ms: i64 = "at";
+    }
+}
+
+setting! {
+    /// Old marks were dropped.
+    pub struct DroppedMarks: DroppedMarks {
+        /// The revision of the newest of them. A set with an older copy may have missed a deletion.
+        revision: i64 = "revision";
+    }
+}
+
+/// How the stock consumers of a group get the messages of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsumeMode {
+    /// They receive, and share their queues with so many others. `None`: they pull.
+    pub share: Option<i32>,
+}
+
+impl FromValue for ConsumeMode {
+    fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
+        let share = match value.as_text() {
+            Some("pull") => None,
+            _ => i32::from_value(value)?,
+        };
+        Ok(Some(Self { share }))
+    }
+}
+
+impl ToJson for ConsumeMode {
+    fn write(&self, writer: &mut Writer) {
+        match self.share {
+            Some(share) => share.write(writer),
+            None => writer.text("pull"),
+        }
+    }
+}
+
+setting! {
+    /// A consumer group. Its other fields are those of request 200 that differ from a group created on first use.
+    pub struct GroupEntry: Group {
+        /// Its consume modes, by topic.
+        modes: BTreeMap<String, ConsumeMode> = "modes";
+    }
+}
+
+impl GroupEntry {
+    /// The settings, for a group with this name.
+    ///
+    /// # Errors
+    /// A field has the wrong type.
+    pub fn settings(&self, name: &str) -> Result<FullGroup, BodyError> {
+        let mut group = FullGroup::from_json(&json::encode(&self.other, Flavour::Standard))?;
+        name.clone_into(&mut Arc::make_mut(&mut group.base).group_name);
+        Ok(group)
+    }
+
+    /// The fields that this release does not know.
+    pub fn unknown(&self) -> RawFields {
+        let known = RawFields::of(&self.settings("").unwrap_or_default());
+        let mut fields = self.other.clone();
+        fields.0.retain(|name, _| !known.0.contains_key(name));
+        fields
+    }
+
+    /// Replaces the settings that this release knows.
+    pub fn set_settings(&mut self, group: &FullGroup) {
+        let defaults = RawFields::of(&SubscriptionGroupConfig::new(&group.group_name));
+        let mut fields = RawFields::of(group);
+        fields
+            .0
+            .retain(|name, value| defaults.0.get(name) != Some(value));
+        self.other = self.unknown();
+        self.other.0.extend(fields.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::map::Opaque;
+    use super::super::setting::Setting;
+    use super::*;
+
+    #[test]
+    fn a_topic_names_each_placement_once_and_keeps_unknown_fields() {
+        let mut topic = TopicEntry::decode(&Opaque(r#"{"later":[1,{"a":2}]}"#.into())).unwrap();
+        for (set, read) in [("c %20", 8), ("b", 4), ("a", 8)] {
+            topic.place(
+                set,
+                Placement {
+                    read,
+                    write: 4,
+                    perm: 6,
+                },
+            );
+        }
+        let value = topic.encode();
+        assert_eq!(
+            value.0,
+            r#"{"later":[1,{"a":2}],"sets":{"4,4,6":"b","8,4,6":"a c%20%2520"}}"#
+        );
+        assert_eq!(TopicEntry::decode(&value).unwrap(), topic);
+    }
+
+    #[test]
+    fn a_group_has_only_what_differs_from_the_defaults_and_keeps_unknown_fields() {
+        let value = r#"{"consumeMessageOrderly":true,"later":1,"modes":{"A":"pull","B":0}}"#;
+        let mut entry = GroupEntry::decode(&Opaque(value.into())).unwrap();
+        let group = FullGroup::from(SubscriptionGroupConfig {
+            retry_max_times: 3,
+            ..SubscriptionGroupConfig::new("billing")
+        });
+        entry.set_settings(&group);
+        assert_eq!(
+            entry.encode().0,
+            r#"{"later":1,"modes":{"A":"pull","B":0},"retryMaxTimes":3}"#
+        );
+        assert_eq!(entry.settings("billing").unwrap(), group);
+    }
+}

@@ -1,0 +1,175 @@
+//! The keys of a catalog, and the form of its values. A value is JSON without its defaults, so equal settings have equal bytes.
+
+use std::collections::BTreeMap;
+
+use crate::body::wire_enum;
+use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
+
+use super::map::Opaque;
+
+wire_enum! {
+    /// What an entry is about. Its key is `KIND/NAME`.
+    #[derive(PartialOrd, Ord)]
+    pub enum Kind {
+        /// A broker set.
+        Set = "set",
+        /// The deletion of a topic.
+        Mark = "mark",
+        /// The marks that are no longer kept. The name is empty.
+        DroppedMarks = "droppedMarks",
+        /// A topic.
+        Topic = "topic",
+        /// A consumer group.
+        Group = "group",
+        /// A user, with password and policies.
+        User = "user",
+        /// What is known of deleted users. The name is empty.
+        UserDeletions = "userDeletions",
+        /// The accounts with which the members of a set sign.
+        Signers = "signers",
+        /// The quotas of an account.
+        AccountQuota = "quota",
+        /// A version of a deployed filter.
+        Filter = "filter",
+        /// The filter of a group and a topic.
+        Attachment = "attachment",
+    }
+}
+
+impl Kind {
+    /// The key of the entry with this name.
+    pub fn key(self, name: &str) -> String {
+        [self.as_str(), "/", name].concat()
+    }
+
+    /// The kind and the name in a key. `None` for a kind of a later release.
+    pub fn split(key: &str) -> Option<(Self, &str)> {
+        let (kind, name) = key.split_once('/')?;
+        Some((Self::from_name(kind)?, name))
+    }
+}
+
+/// The value of one kind of entry.
+pub trait Setting: FromValue + ToJson {
+    /// That kind.
+    const KIND: Kind;
+
+    /// Reads a value.
+    ///
+    /// # Errors
+    /// It is malformed.
+    fn decode(value: &Opaque) -> Result<Self, BodyError> {
+        json::decode(value.0.as_bytes())
+    }
+
+    /// Writes the value.
+    fn encode(&self) -> Opaque {
+        text_of(self)
+    }
+}
+
+fn text_of(value: &(impl ToJson + ?Sized)) -> Opaque {
+    Opaque(String::from_utf8_lossy(&json::encode(value, Flavour::Standard)).into_owned())
+}
+
+/// The members of an object, each as JSON text.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RawFields(pub(super) BTreeMap<String, Opaque>);
+
+impl RawFields {
+    /// The members of `object` that have none of these names.
+    pub(super) fn except(object: &Value<'_>, known: &[&str]) -> Result<Self, BodyError> {
+        let others = object.members()?.iter().filter_map(|(name, value)| {
+            let name = name.as_text().filter(|name| !known.contains(name))?;
+            Some((name.to_owned(), text_of(value)))
+        });
+        Ok(Self(others.collect()))
+    }
+
+    /// The members that a body writes.
+    pub(super) fn of(body: &impl ToJson) -> Self {
+        let text = text_of(body);
+        let fields = json::read(&text.0)
+            .ok()
+            .and_then(|object| Self::except(&object, &[]).ok());
+        fields.unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, name: &str, value: &impl ToJson) {
+        self.0.insert(name.to_owned(), text_of(value));
+    }
+
+    /// The names of the members.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+}
+
+impl ToJson for RawFields {
+    fn write(&self, writer: &mut Writer) {
+        struct Raw<'a>(&'a str);
+
+        impl ToJson for Raw<'_> {
+            fn write(&self, writer: &mut Writer) {
+                writer.raw(self.0);
+            }
+        }
+
+        let mut object = writer.object();
+        for (name, value) in &self.0 {
+            object.entry(name, &Raw(&value.0));
+        }
+        object.end();
+    }
+}
+
+/// Declares a value, or without `: KIND` a part of one. Fields with their type's default are not written.
+macro_rules! setting {
+    (
+        $(#[$attribute:meta])*
+        pub struct $name:ident $(: $kind:ident)? {
+            $( $(#[$field_attribute:meta])* $field:ident: $type:ty = $json:literal; )*
+        }
+    ) => {
+        $(#[$attribute])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub struct $name {
+            $( $(#[$field_attribute])* pub $field: $type, )*
+            /// The fields that are not declared, such as those of a later release. A change keeps them.
+            pub other: $crate::internal::catalog::setting::RawFields,
+        }
+
+        impl $crate::json::FromValue for $name {
+            fn from_value(value: &$crate::json::Value<'_>) -> Result<Option<Self>, $crate::json::BodyError> {
+                if value.is_absent() {
+                    return Ok(None);
+                }
+                let members = value.members()?;
+                Ok(Some(Self {
+                    $( $field: members.field(&[$json], Default::default)?, )*
+                    other: $crate::internal::catalog::setting::RawFields::except(value, &[$($json),*])?,
+                }))
+            }
+        }
+
+        impl $crate::json::ToJson for $name {
+            fn write(&self, writer: &mut $crate::json::Writer) {
+                let mut fields = self.other.clone();
+                $(
+                    if self.$field != <$type>::default() {
+                        fields.set($json, &self.$field);
+                    }
+                )*
+                $crate::json::ToJson::write(&fields, writer);
+            }
+        }
+
+        $(
+            impl $crate::internal::catalog::setting::Setting for $name {
+                const KIND: $crate::internal::catalog::setting::Kind = $crate::internal::catalog::setting::Kind::$kind;
+            }
+        )?
+    };
+}
+
+pub(super) use setting;
