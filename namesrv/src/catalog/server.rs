@@ -50,7 +50,6 @@ pub(crate) trait CommandLog {
 /// The leader's state beside the catalogs.
 #[derive(Debug)]
 pub(crate) struct CatalogServer {
-    /// `aclEnable`.
     pub(crate) checks_access: bool,
     open_reads: Semaphore,
     open_changes: Semaphore,

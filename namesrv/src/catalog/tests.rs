@@ -1,1 +1,367 @@
-//! The map, its limits and the long poll.
+//! The map, its limits and the long poll, through the client that brokers and tools use.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::map::*;
+use minimq_remoting::CallError;
+use minimq_remoting::internal::{CatalogClient, NameServers};
+use tokio::time::Instant;
+
+use super::followers::MAX_SETS;
+use super::rules::{MAX_CATALOGS, check_proposal};
+use super::server::MAX_OPEN_READS;
+use super::state::MAX_HISTORY;
+use super::{CommandLog, LocalCatalogs, Overtaken};
+
+/// The first name server never answers.
+impl NameServers for LocalCatalogs {
+    fn addresses(&self) -> Vec<String> {
+        vec!["silent".to_owned(), "leader".to_owned()]
+    }
+
+    fn call<'a>(
+        &'a self,
+        address: &'a str,
+        request: Command,
+        _: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, CallError>> + Send + 'a>> {
+        match address {
+            "silent" => Box::pin(std::future::pending()),
+            _ => Box::pin(async move { Ok(self.answer(&request).await) }),
+        }
+    }
+}
+
+fn version(id: &str, revision: i64) -> Version {
+    Version {
+        id: id.to_owned(),
+        revision,
+    }
+}
+
+fn entry(key: &str, revision: i64, value: &str) -> Entry {
+    Entry {
+        key: key.to_owned(),
+        revision,
+        value: Opaque(value.to_owned()),
+    }
+}
+
+/// Entries of about 1 KiB each, with characters that JSON escapes.
+fn filler(count: usize) -> Vec<Entry> {
+    let value = "\"\u{1}é".repeat(98);
+    (0..count)
+        .map(|number| entry(&format!("topic/{number:06}"), ABSENT, &value))
+        .collect()
+}
+
+fn edit(key: &str, seen: i64, value: Option<&str>) -> Proposal {
+    let mut proposal = Proposal::new("id");
+    proposal.edit(key, seen, value.map(String::from));
+    proposal
+}
+
+fn after(revision: i64, wait_ms: i64) -> Read {
+    Read {
+        known: Some(version("id", revision)),
+        wait_ms,
+        ..Read::default()
+    }
+}
+
+async fn report(client: &CatalogClient, set: &str, applied: Version) {
+    let progress = Some(Progress {
+        applied,
+        pending: Vec::new(),
+        set: set.to_owned(),
+    });
+    client
+        .read(&Read {
+            progress,
+            ..Read::default()
+        })
+        .await
+        .unwrap();
+}
+
+async fn init(client: &CatalogClient, entries: Vec<Entry>) -> Result<Version, Refusal> {
+    client
+        .publish(client.stage(version("id", 1), None, entries).await?)
+        .await
+}
+
+async fn start(entries: Vec<Entry>) -> (Arc<LocalCatalogs>, CatalogClient) {
+    let server = Arc::new(LocalCatalogs::default());
+    let client = CatalogClient::new(server.clone(), "C");
+    init(&client, entries).await.unwrap();
+    (server, client)
+}
+
+#[track_caller]
+fn assert_refused<T>(outcome: Result<T, Refusal>, reason: Reason) {
+    assert_eq!(outcome.err().map(|refusal| refusal.reason), Some(reason));
+}
+
+#[tokio::test]
+async fn a_proposal_applies_as_a_whole_and_only_to_the_revisions_that_it_expects() {
+    let (server, client) = start(vec![entry("a", 1, "old"), entry("b", 1, "old")]).await;
+    let mut both = edit("a", 1, Some("new"));
+    both.edit("b", ABSENT, None);
+    let fine = || edit("c", ABSENT, Some("new"));
+    for (proposal, reason) in [
+        (both.clone(), Reason::Conflict),
+        (
+            Proposal {
+                if_revision: Some(2),
+                ..fine()
+            },
+            Reason::Conflict,
+        ),
+        (
+            Proposal {
+                id: "other".to_owned(),
+                ..fine()
+            },
+            Reason::Lost,
+        ),
+        (
+            Proposal {
+                remove: vec!["a".to_owned()],
+                ..fine()
+            },
+            Reason::Invalid,
+        ),
+        (
+            Proposal {
+                remove: vec!["c".to_owned()],
+                ..fine()
+            },
+            Reason::Invalid,
+        ),
+        (
+            edit("c", ABSENT, Some(&"x".repeat(MAX_COMMAND_BYTES))),
+            Reason::Invalid,
+        ),
+    ] {
+        assert_refused(client.propose(&proposal).await, reason);
+    }
+    let late = check_proposal(&server.catalogs().borrow(), "C", &fine())
+        .unwrap()
+        .command
+        .unwrap();
+    both.expect.insert("b".to_owned(), 1);
+    assert_eq!(client.propose(&both).await, Ok(version("id", 2)));
+    assert_eq!(
+        client.read(&Read::default()).await.unwrap().entries,
+        [entry("a", 2, "new")]
+    );
+    assert!(!format!("{late:?} {both:?} {:?}", *server.catalogs().borrow()).contains("new"));
+    assert_eq!(
+        server.catalogs().borrow().clone().apply(late),
+        Err(Overtaken)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_poll_waits_for_changes_and_gets_the_whole_catalog_if_they_are_not_known() {
+    let (_, client) = start(vec![entry("a", 1, ""), entry("b", 1, "")]).await;
+    let (begun, poll, removal) = (Instant::now(), after(1, i64::MAX), edit("a", 1, None));
+    let (update, _) = tokio::join!(biased; client.read(&poll), client.propose(&removal));
+    let update = update.unwrap();
+    assert!(update.removed == ["a"] && update.entries.is_empty() && !update.is_whole);
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+    assert!(
+        client
+            .read(&after(2, i64::MAX))
+            .await
+            .unwrap()
+            .removed
+            .is_empty()
+    );
+    assert_eq!(begun.elapsed().as_millis(), MAX_WAIT_MS as u128);
+
+    for number in 0..MAX_HISTORY {
+        client
+            .propose(&edit(&number.to_string(), ABSENT, Some("")))
+            .await
+            .unwrap();
+    }
+    assert_eq!(
+        client.read(&after(2, 0)).await.unwrap().entries.len(),
+        MAX_HISTORY
+    );
+    for known in [
+        version("id", 1),
+        version("id", i64::MIN),
+        version("id", 9_999),
+        version("other", 2),
+    ] {
+        let update = client
+            .read(&Read {
+                known: Some(known),
+                ..Read::default()
+            })
+            .await
+            .unwrap();
+        assert!(update.is_whole && update.entries.len() == MAX_HISTORY + 1);
+    }
+    let keys = Some(["a", "b"].map(String::from).into());
+    assert_eq!(
+        client
+            .read(&Read {
+                keys,
+                ..Read::default()
+            })
+            .await
+            .unwrap()
+            .entries,
+        [entry("b", 1, "")]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_names_the_sets_that_lag_and_takes_no_change_if_one_is_ahead() {
+    let (_, client) = start(Vec::new()).await;
+    let query = StatusQuery {
+        sets: vec!["a".to_owned(), "b".to_owned()],
+        wait_ms: 1_000,
+    };
+    report(&client, "a", version("id", 1)).await;
+    report(&client, "b", version("other", 7)).await;
+    let status = client.status(&query).await.unwrap();
+    assert!(status.lagging == ["b"] && status.followers["a"].silent_ms == 1_000);
+    let (status, ()) =
+        tokio::join!(biased; client.status(&query), report(&client, "b", version("id", 2)));
+    let status = status.unwrap();
+    assert!(status.lagging.is_empty() && status.followers["b"].silent_ms == 0);
+    assert_refused(
+        client.propose(&edit("a", ABSENT, Some(""))).await,
+        Reason::Lost,
+    );
+
+    for number in 1..MAX_SETS {
+        report(&client, &number.to_string(), version("id", 1)).await;
+    }
+    assert_eq!(client.status(&query).await.unwrap().lagging, ["a"]);
+}
+
+#[tokio::test]
+async fn a_full_catalog_still_deletes_a_topic_and_revokes_a_user() {
+    let (server, client) = start(filler((MAX_CATALOG_BYTES - RESERVED_BYTES) >> 10)).await;
+    assert_refused(
+        client.propose(&edit("new", ABSENT, Some(""))).await,
+        Reason::Full,
+    );
+    assert_refused(
+        init(&CatalogClient::new(server.clone(), "D"), filler(200)).await,
+        Reason::Full,
+    );
+
+    let large = "x".repeat(2_000);
+    let mut deletion = edit("topic/000000", 1, None);
+    deletion.edit("mark/000000", ABSENT, Some(large.clone()));
+    client.propose(&deletion).await.unwrap();
+    let revocation = |number| Proposal {
+        is_urgent: true,
+        ..edit(&format!("user/{number}"), ABSENT, Some(&large))
+    };
+    let mut revoked = 0;
+    while client.propose(&revocation(revoked)).await.is_ok() {
+        revoked += 1;
+    }
+    assert!((100..=RESERVED_BYTES / large.len()).contains(&revoked));
+    assert!(
+        serde_json::to_vec(&server.catalogs().borrow().get("C"))
+            .unwrap()
+            .len()
+            <= MAX_CATALOG_BYTES
+    );
+    client
+        .propose(&edit("topic/000001", 1, Some("smaller")))
+        .await
+        .unwrap();
+    client
+        .propose(&edit("topic/000002", 1, None))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn only_the_last_step_of_an_init_is_visible_and_an_interrupted_one_leaves_nothing() {
+    let server = Arc::new(LocalCatalogs::default());
+    let client = CatalogClient::new(server.clone(), "C");
+    let read = async || client.read(&Read::default()).await.unwrap();
+    let is_announced = || announces_catalog(&server.announce(Command::request(0)), "C");
+    let interrupted = client
+        .stage(version("first", 1), None, filler(200))
+        .await
+        .unwrap();
+    assert!(read().await.version.is_none() && !is_announced());
+    let second = client
+        .stage(version("id", 1), None, filler(100))
+        .await
+        .unwrap();
+    assert_refused(client.publish(interrupted).await, Reason::Conflict);
+    client.publish(second).await.unwrap();
+    assert!(read().await.entries.len() == 100 && is_announced());
+    assert_refused(
+        client.stage(version("third", 1), None, Vec::new()).await,
+        Reason::Conflict,
+    );
+
+    let rebuild = |seen| {
+        client.stage(
+            version("rebuilt", 9),
+            Some(version("id", seen)),
+            vec![entry("a", 5, ""), entry("b", ABSENT, "")],
+        )
+    };
+    let outdated = rebuild(1).await.unwrap();
+    client
+        .propose(&edit("meanwhile", ABSENT, Some("")))
+        .await
+        .unwrap();
+    assert_refused(client.publish(outdated).await, Reason::Conflict);
+    client.publish(rebuild(2).await.unwrap()).await.unwrap();
+    assert_eq!(read().await.entries, [entry("a", 5, ""), entry("b", 9, "")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn malformed_and_too_many_requests_are_refused() {
+    let (server, client) = start(Vec::new()).await;
+    let request = Command::request(request::CHANGE_CATALOG).with_ext("clusterName", "C");
+    let refusal = Refusal::of_answer(
+        &server
+            .answer(&request.with_body(r#"{"set":"password"}"#))
+            .await,
+    )
+    .unwrap();
+    assert!(refusal.reason == Reason::Invalid && !refusal.remark.contains("password"));
+    let init_cluster =
+        async |name: &str| init(&CatalogClient::new(server.clone(), name), Vec::new()).await;
+    for name in ["a,b", "a\n", &"a".repeat(256)] {
+        assert_refused(init_cluster(name).await, Reason::Invalid);
+    }
+    for number in 1..MAX_CATALOGS {
+        init_cluster(&number.to_string()).await.unwrap();
+    }
+    assert_refused(init_cluster("more").await, Reason::Full);
+
+    let mut polls = tokio::task::JoinSet::new();
+    for client in vec![client.clone(); MAX_OPEN_READS + 1] {
+        polls.spawn(async move { client.read(&after(1, MAX_WAIT_MS)).await });
+    }
+    assert_refused(polls.join_next().await.unwrap().unwrap(), Reason::Busy);
+    client.propose(&edit("a", ABSENT, Some(""))).await.unwrap();
+    assert!(
+        polls
+            .join_all()
+            .await
+            .into_iter()
+            .all(|update| update.unwrap().entries.len() == 1)
+    );
+}

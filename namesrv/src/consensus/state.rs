@@ -12,6 +12,7 @@ pub const MAX_TEXT: usize = 255;
 
 /// All broker sets by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Sets(BTreeMap<String, BrokerSet>);
 
 /// Brokers with one name, which hold the same messages. There is one master in an epoch.

@@ -13,10 +13,12 @@ use openraft::{
     CommittedLeaderId, Entry, EntryPayload, LogId, OptionalSend, RaftLogReader, StorageError, Vote,
 };
 use parking_lot::Mutex;
+use serde_json::json;
 
 use super::Types;
 use super::disk::{Folder, LogFile};
 use super::log::{Content, Log, LogError, Record};
+use super::payload::{Agreed, AnyCommand};
 use super::storage::{Machine, Storage};
 
 #[derive(Debug)]
@@ -289,7 +291,7 @@ fn snapshot(index: u64) -> Record {
         last_log_id: Some(log_id(index)),
         ..Default::default()
     };
-    Record::Snapshot(meta, super::payload::Agreed::default())
+    Record::Snapshot(meta, Agreed::default())
 }
 
 #[tokio::test]
@@ -310,4 +312,54 @@ async fn entries_are_purged_only_when_a_snapshot_on_disk_replaces_them() {
     let after = open(&disk.cut(|| false)).unwrap().read(Content::clone);
     assert_eq!(after.purged, Some(log_id(9)));
     assert_eq!(after.snapshot_end(), after.purged);
+}
+
+/// A command that edits a catalog, as the log stores it.
+fn catalog_entry(index: u64, bytes: usize) -> Record {
+    let change = json!({ "Edit": { "key": { "r": 2, "v": "x".repeat(bytes) } } });
+    let command = json!({ "sequence": index, "cluster": "C", "change": change });
+    Record::Entry(Entry {
+        log_id: log_id(index),
+        payload: EntryPayload::Normal(serde_json::from_value(command).unwrap()),
+    })
+}
+
+#[test]
+fn commands_and_snapshots_have_their_released_bytes_until_there_is_a_catalog() {
+    const COMMAND: &str = r#"{"set":"a","epoch":0,"version":0,"change":{"Member":{"id":1,"member":{"store":"s","addr":"a","ha_addr":"h"}}}}"#;
+    const SETS: &str = r#"{"a":{"epoch":1,"master":1,"version":1,"in_sync":[1],"members":{"1":{"store":"s","addr":"a","ha_addr":"h"}}}}"#;
+    const CATALOGS: &str = r#"{"sequence":3,"by_cluster":{"C":{"id":"i","revision":1,"entries":{"k":{"r":1,"v":"x"}},"bytes":34}},"draft":null}"#;
+    let command: AnyCommand = serde_json::from_str(COMMAND).unwrap();
+    assert_eq!(serde_json::to_string(&command).unwrap(), COMMAND);
+    for text in [
+        "{}",
+        SETS,
+        &format!("[{{}},{CATALOGS}]"),
+        &format!("[{SETS},{CATALOGS}]"),
+    ] {
+        let agreed: Agreed = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&agreed).unwrap(), text);
+        let earlier_release = serde_json::from_str::<super::state::Sets>(text);
+        assert_eq!(earlier_release.is_err(), agreed.catalogs.is_used());
+    }
+}
+
+#[tokio::test]
+async fn an_append_is_bounded_by_bytes_and_a_snapshot_delays_no_election() {
+    let log = Arc::new(open(&disk()).unwrap());
+    let large = (0..3).map(|index| catalog_entry(index, 40_000));
+    log.write(large.chain((3..9).map(entry)).collect(), true)
+        .unwrap();
+    let mut storage = storage(log.clone());
+    assert_eq!(
+        storage.limited_get_log_entries(0, 9).await.unwrap().len(),
+        2
+    );
+    assert_eq!(
+        storage.limited_get_log_entries(2, 9).await.unwrap().len(),
+        7
+    );
+    let before = log.sync_time();
+    log.write(vec![snapshot(8)], true).unwrap();
+    assert_eq!(log.sync_time(), before);
 }
