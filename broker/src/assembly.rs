@@ -18,6 +18,7 @@ use crate::archiver::Archiver;
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
+use crate::cluster::{Cluster, catalog_client};
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
@@ -370,6 +371,26 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         tasks: tasks.clone(),
         registering: tokio::sync::Mutex::default(),
     });
+    let cluster = Arc::new(Cluster {
+        config: config.clone(),
+        identity: identity.clone(),
+        clock: clock.clone(),
+        store: store.clone(),
+        log: log.clone(),
+        catalog: catalog.clone(),
+        positions: positions.clone(),
+        pulls: pulls.clone(),
+        filters: filters.clone(),
+        quotas: quotas.clone(),
+        replication: replication.clone(),
+        peers: peers.clone(),
+        access: access.clone(),
+        stopping: stopping.clone(),
+        name_servers: catalog_client(&config, &peers).needs_access_control(access.is_some()),
+        turn: Default::default(),
+        view: Mutex::default(),
+        rounds: Default::default(),
+    });
 
     Arc::new(Broker {
         identity: Identity::clone(&identity),
@@ -428,5 +449,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         receives,
         replication,
         registrar,
+        cluster,
     })
 }

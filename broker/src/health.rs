@@ -48,7 +48,13 @@ impl Broker {
         let permission = self.config.get().broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let reason = self.log.trouble().or(timers).or(rival).or(unreadable);
+        let reason = self
+            .log
+            .trouble()
+            .or_else(|| self.cluster.why_closed())
+            .or(timers)
+            .or(rival)
+            .or(unreadable);
         reason
             .or_else(|| self.access.as_ref()?.trouble())
             .or_else(|| minimq_common::tls::trouble(&*self.config.to_arc()))
@@ -58,6 +64,7 @@ impl Broker {
             })
             .map(Trouble::new)
             .or_else(|| Some(Trouble::new(self.replication.why_users_unstored()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.cluster.warning()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archiver.damage()?).waiting()))

@@ -19,6 +19,7 @@ mod assembly;
 mod base;
 mod catalog;
 mod clients;
+mod cluster;
 mod command_line;
 mod compat;
 #[doc(hidden)]

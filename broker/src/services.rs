@@ -19,6 +19,7 @@ use crate::archiver::Archiver;
 use crate::base::{Identity, PeerTurns, Timings};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
+use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::Filters;
@@ -162,6 +163,7 @@ pub struct Broker {
     pub(crate) receives: Arc<Receives>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) registrar: Arc<Registrar>,
+    pub(crate) cluster: Arc<Cluster>,
     /// Background tasks.
     #[doc(hidden)]
     pub tasks: TaskTracker,

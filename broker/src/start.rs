@@ -157,7 +157,8 @@ impl Broker {
         let peers = RemotePeers(broker.client.clone());
         let mut attachment_check =
             AttachmentCheck::new(broker.config.clone(), broker.filters.clone(), peers);
-        let (_, other_master) = tokio::join!(
+        let ((), _, other_master) = tokio::join!(
+            broker.cluster.probe(),
             attachment_check.compare(),
             broker.replication.other_master()
         );
@@ -185,6 +186,9 @@ impl Broker {
                     .spawn(broker.replication.clone().feed_slaves(listener, slaves_tls))
             }
             Err(reason) => broker.replication.report_no_slave_port(reason),
+        }
+        if !broker.config.get().is_slave() {
+            broker.cluster.soon_caught_up().await;
         }
         broker.registrar.registered_at_start().await;
         // Until the other sets have answered, a new group would start at the first message.

@@ -33,6 +33,7 @@ const ORDER: &[&str] = &[
     "archiver",
     "ha",
     "registration",
+    "cluster",
     "services",
     "health",
     "requests/context",

@@ -49,6 +49,10 @@ impl Archiver {
 
     /// Moves the floor by whole segments. That also works for topics without the attribute, and past damaged segments.
     pub(super) async fn raise_floor(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+        // The catalog may have a longer time.
+        if !self.log.catch_up.is_current() {
+            return Ok(());
+        }
         let Some(last) = self.last_expired(topic) else {
             return Ok(());
         };

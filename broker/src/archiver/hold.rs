@@ -68,12 +68,13 @@ impl Hold {
         {
             self.restored_end = None;
         }
+        let is_stale = !self.archiver.log.catch_up.is_current();
         self.find_long_topics();
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
         // Until a new member has the tables, any topic may be archived.
         let lacks_tables = archiver.place.is_some()
-            && (journal.gap().is_some() || expects_journal && !journal.is_source());
+            && (is_stale || journal.gap().is_some() || expects_journal && !journal.is_source());
         if lacks_tables {
             self.move_towards(0);
         } else if self.long_topics.is_empty() && archiver.archived.is_empty() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use minimq_protocol::Command;
 use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
 use minimq_protocol::header::{
     HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
@@ -55,6 +56,8 @@ pub(crate) struct Registered {
     /// The addresses of a slave's master, for clients and for slaves.
     pub(crate) master_addr: Option<String>,
     pub(crate) ha_server_addr: Option<String>,
+    /// Whether it knows of a catalog of this broker's cluster.
+    pub(crate) has_catalog: bool,
     /// Its wall clock.
     pub(crate) time_ms: Option<i64>,
     /// The keys are the topics that are ordered.
@@ -101,6 +104,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex f
 
 /// The calls to other servers.
 pub(crate) trait Peers: Send + Sync {
+    /// Sends any request. The answer may have any code.
+    fn request(&self, server: Target<'_>, request: Command) -> Call<Command>;
+
     /// `master_epoch`: the epoch in which this broker was elected master.
     fn register(
         &self,

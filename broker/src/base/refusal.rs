@@ -7,6 +7,7 @@ use minimq_common::acl::internal::{Denied, USER_REMARK, UserError};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::HeaderError;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::map;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store, StoreError};
 
@@ -89,6 +90,12 @@ impl From<Denied> for Refusal {
 impl From<UserError> for Refusal {
     fn from(error: UserError) -> Self {
         Self::new(error.code, format!("{USER_REMARK}{error}"))
+    }
+}
+
+impl From<map::Refusal> for Refusal {
+    fn from(refusal: map::Refusal) -> Self {
+        Self::error(refusal.remark)
     }
 }
 

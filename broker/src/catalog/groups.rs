@@ -23,7 +23,10 @@ impl Catalog {
         mut groups: Vec<FullGroup>,
     ) -> Result<(PendingChange, bool), Refusal> {
         let durability = self.log.begin_change().synced();
-        groups.iter().try_for_each(check).map_err(Refusal::error)?;
+        groups
+            .iter()
+            .try_for_each(check_group)
+            .map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;
         for group in &mut groups {
             let before = self
@@ -34,17 +37,7 @@ impl Catalog {
             group.extras.attributes =
                 group_attributes::changed(before, &changes).map_err(Refusal::error)?;
         }
-        let names: HashSet<&str> = groups.iter().map(|group| &*group.group_name).collect();
-        let added: Vec<&str> = names
-            .iter()
-            .copied()
-            .filter(|name| !self.groups.contains(name))
-            .collect();
-        added
-            .iter()
-            .try_for_each(|name| check_new_name(name))
-            .map_err(Refusal::error)?;
-        self.check_room_for_groups(added.len())?;
+        self.check_new_groups(&groups)?;
         let now_ms = self.clock.now_ms();
         let mut groups_version = self.groups.version();
         let mut topics_version = self.topics.version();
@@ -69,15 +62,26 @@ impl Catalog {
             self.registration.changed();
         }
         written?;
-        for group in names {
-            tracing::info!(group, "consumer group set");
+        for group in &groups {
+            tracing::info!(group = group.group_name, "consumer group set");
         }
         Ok((durability.until(writer.end()), changes_topic))
     }
 
+    /// Checks the names and the number of those that this broker lacks.
+    pub(crate) fn check_new_groups(&self, groups: &[FullGroup]) -> Result<(), Refusal> {
+        let names = groups.iter().map(|group| &*group.group_name);
+        let added: HashSet<&str> = names.filter(|name| !self.groups.contains(name)).collect();
+        added
+            .iter()
+            .try_for_each(|name| check_new_name(name))
+            .map_err(Refusal::error)?;
+        self.check_room_for_groups(added.len())
+    }
+
     /// Adds a group with the settings that another broker set has for it, unless it exists by now.
     pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
-        check(&group).map_err(Refusal::error)?;
+        check_group(&group).map_err(Refusal::error)?;
         let attributes = group.extras.attributes.take().unwrap_or_default();
         group.extras.attributes =
             group_attributes::changed(None, &attributes).map_err(Refusal::error)?;
@@ -93,7 +97,7 @@ impl Catalog {
 
     /// The group's retry topic with as many queues as the group's setting says, if it exists and has fewer. Queues are never removed,
     /// because they may contain messages.
-    fn with_more_queues(&self, group: &SubscriptionGroupConfig) -> Option<TopicConfig> {
+    pub(crate) fn with_more_queues(&self, group: &SubscriptionGroupConfig) -> Option<TopicConfig> {
         let known = self.topics.get(&name::retry_topic(&group.group_name))?;
         let queues = group.retry_queue_nums;
         (known.read_queue_nums.min(known.write_queue_nums) < queues).then(|| TopicConfig {
@@ -134,7 +138,7 @@ impl Catalog {
     }
 }
 
-fn check(group: &FullGroup) -> Result<(), String> {
+pub(crate) fn check_group(group: &FullGroup) -> Result<(), String> {
     if group.group_name.is_empty() {
         return Err("the body is not a consumer group: groupName is missing".to_owned());
     }

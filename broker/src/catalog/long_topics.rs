@@ -11,7 +11,7 @@ use super::Catalog;
 
 impl Catalog {
     /// For a request that sets or removes a topic's `reserve.time`: the change that tells all members whether to hold their logs.
-    pub(super) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
+    pub(crate) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
         let hours = self.log.tables().wanted_hours(&config, topic);
@@ -59,7 +59,11 @@ impl Catalog {
             .try_for_each(|topic| self.check_reserve_time(config, topic))
     }
 
-    fn check_reserve_time(&self, config: &BrokerConfig, topic: &FullTopic) -> Result<(), String> {
+    pub(crate) fn check_reserve_time(
+        &self,
+        config: &BrokerConfig,
+        topic: &FullTopic,
+    ) -> Result<(), String> {
         match RESERVE_TIME.number_in(&topic.extras.attributes) {
             Some(hours) if !self.has_archive => config.check_time_without_archive(
                 &format!("reserve.time of topic {}", topic.topic_name),

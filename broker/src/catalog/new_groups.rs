@@ -49,7 +49,7 @@ impl Catalog {
     }
 
     /// Refuses so many more groups if they would be over the limit.
-    pub(super) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
+    pub(crate) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
         let count = self.groups.len();
         let limit = self.config.get().max_groups;
         if added == 0 || count + added <= limit {

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::entries::TopicEntry;
+use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::{name, perm};
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
 use crate::state::{Change, MAX_QUEUES};
 
-use super::Catalog;
+use super::{Catalog, is_of_group};
 
 /// Bit of `topicSysFlag`: a unit topic.
 const UNIT: i32 = 1;
@@ -107,8 +109,27 @@ impl Catalog {
         if let Some(known) = self.topics.get(&topic.topic_name) {
             return Ok(known);
         }
-        let topic = self.set_topic(&mut writer, topic.into())?;
+        let topic = self.set_topic(&mut writer, self.as_listed(topic.into())?)?;
         tracing::info!(topic = %topic.topic_name, queues = topic.write_queue_nums, "topic created");
+        Ok(topic)
+    }
+
+    /// If the cluster's catalog has a topic, first use creates it only for retries or dead letters, and with its attributes.
+    fn as_listed(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
+        let name = &topic.topic_name;
+        let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
+            return Ok(topic);
+        };
+        if !is_of_group(name) {
+            let remark = format!(
+                "topic[{name}] not exist at {}, and first use does not spread a topic of the catalog: see `mqadmin cluster status`",
+                self.identity.name
+            );
+            return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
+        }
+        let entry: TopicEntry = entry.decode().unwrap_or_default();
+        // The entry is pending for what is left out.
+        let _ = self.take_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }
 

@@ -10,6 +10,7 @@ use minimq_protocol::name;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::log::PendingChange;
+use crate::log::journal::{StoreLog, Writer};
 use crate::state::attributes::RESERVE_TIME;
 use crate::state::{Change, own_hours};
 
@@ -23,7 +24,7 @@ pub(crate) struct Shortening {
 }
 
 impl Shortening {
-    pub(super) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
+    pub(crate) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
         let Self {
             topic,
             old_hours,
@@ -124,8 +125,26 @@ impl Catalog {
         Ok((updated, durability.until(writer.end())))
     }
 
+    /// To be called when the topics have their new times.
+    pub(crate) fn finish_shortenings(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        shortenings: &[Shortening],
+    ) -> Result<(), Refusal> {
+        for shorter in shortenings {
+            tracing::info!(
+                topic = shorter.topic,
+                old_hours = shorter.old_hours,
+                new_hours = shorter.new_hours,
+                "time shortened"
+            );
+            writer.write(self.shorter_retries(shorter))?;
+        }
+        Ok(())
+    }
+
     /// After a shortening: the changes that let the retry topics follow which had their time from that topic.
-    pub(super) fn shorter_retries(&self, shortening: &Shortening) -> Vec<Change> {
+    fn shorter_retries(&self, shortening: &Shortening) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();
         let groups = tables.offsets.groups_of(&shortening.topic);

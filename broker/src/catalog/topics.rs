@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::{Attributes, FullTopic};
 use minimq_protocol::{name, perm};
 
 use crate::base::Refusal;
@@ -31,15 +31,10 @@ impl Catalog {
         Ok(())
     }
 
-    /// Checks all topics before it sets the first. Their attributes are changes.
-    pub(crate) fn set_topics(
-        &self,
-        mut topics: Vec<FullTopic>,
-        rights: &Rights,
-    ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+    /// Checks names, queue counts and permissions.
+    pub(crate) fn check_topics(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         let mut names = HashSet::new();
-        for topic in &topics {
+        for topic in topics {
             self.check_name(&topic.topic_name)?;
             if !names.insert(&topic.topic_name) {
                 return Err(Refusal::error(format!(
@@ -49,6 +44,49 @@ impl Catalog {
             }
             check_values(topic).map_err(Refusal::error)?;
         }
+        Ok(())
+    }
+
+    /// Refuses so many more topics if they would be over the limit.
+    pub(crate) fn check_room_for_topics(&self, added: usize) -> Result<(), Refusal> {
+        let count = self.topics.len();
+        let limit = self.config.get().max_topics;
+        if added > 0 && count + added > limit {
+            return Err(Refusal::error(if count >= limit {
+                format!("the broker has {limit} topics, no more are allowed (maxTopics)")
+            } else {
+                format!(
+                    "the broker has {count} topics, and {added} more would be over {limit} (maxTopics)"
+                )
+            }));
+        }
+        Ok(())
+    }
+
+    /// Gives a topic those of these attributes that this broker can honour. The error names one of the others.
+    pub(crate) fn take_attributes(
+        &self,
+        topic: &mut FullTopic,
+        wanted: Attributes,
+    ) -> Result<(), Refusal> {
+        topic.extras.attributes = Some(wanted);
+        let time = self.check_reserve_time(&self.config.get(), topic);
+        if let (Err(_), Some(kept)) = (&time, &mut topic.extras.attributes) {
+            // Without it, the topic keeps its messages for as long as this broker can.
+            kept.remove(attributes::RESERVE_TIME.key);
+        }
+        let unsupported = attributes::remove_unsupported(&mut topic.extras).pop();
+        unsupported.map_or(time, Err).map_err(Refusal::error)
+    }
+
+    /// Checks all topics before it sets the first. Their attributes are changes.
+    pub(crate) fn set_topics(
+        &self,
+        mut topics: Vec<FullTopic>,
+        rights: &Rights,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+        self.check_topics(&topics)?;
         // With the writer, no other request changes the attributes between reading and writing them.
         let mut writer = self.log.writer()?;
         let mut shortenings = Vec::new();
@@ -77,17 +115,7 @@ impl Catalog {
             .map(|topic| !self.topics.contains(&topic.topic_name))
             .collect();
         let added = is_new.iter().filter(|is_new| **is_new).count();
-        let count = self.topics.len();
-        let limit = self.config.get().max_topics;
-        if added > 0 && count + added > limit {
-            return Err(Refusal::error(if count >= limit {
-                format!("the broker has {limit} topics, no more are allowed (maxTopics)")
-            } else {
-                format!(
-                    "the broker has {count} topics, and {added} more would be over {limit} (maxTopics)"
-                )
-            }));
-        }
+        self.check_room_for_topics(added)?;
         let mut version = self.topics.version();
         let now_ms = self.clock.now_ms();
         let changes = topics.iter().map(|topic| {
@@ -114,15 +142,7 @@ impl Catalog {
                 if new { "created" } else { "changed" }
             );
         }
-        for shorter in &shortenings {
-            tracing::info!(
-                topic = shorter.topic,
-                old_hours = shorter.old_hours,
-                new_hours = shorter.new_hours,
-                "time shortened"
-            );
-            writer.write(self.shorter_retries(shorter))?;
-        }
+        self.finish_shortenings(&mut writer, &shortenings)?;
         Ok(durability.until(writer.end()))
     }
 
@@ -158,6 +178,11 @@ impl Catalog {
     }
 }
 
+/// Whether a topic has the retries or the dead letters of a group.
+pub(crate) fn is_of_group(topic: &str) -> bool {
+    topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)
+}
+
 fn check_values(topic: &FullTopic) -> Result<(), String> {
     for (field, queues) in [
         ("readQueueNums", topic.read_queue_nums),
@@ -169,12 +194,11 @@ fn check_values(topic: &FullTopic) -> Result<(), String> {
             ));
         }
     }
-    let is_of_group = [name::RETRY_PREFIX, name::DLQ_PREFIX]
-        .iter()
-        .any(|prefix| topic.topic_name.starts_with(prefix));
     let window = attributes::DEDUP_WINDOW.key;
     let changes = topic.extras.attributes.as_ref();
-    if is_of_group && changes.is_some_and(|changes| changes.contains_key(&format!("+{window}"))) {
+    if is_of_group(&topic.topic_name)
+        && changes.is_some_and(|changes| changes.contains_key(&format!("+{window}")))
+    {
         return Err(format!(
             "topic {} cannot have {window}: retries and dead letters are never repeats",
             topic.topic_name

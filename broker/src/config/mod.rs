@@ -43,6 +43,9 @@ minimq_common::config! {
         check_message_type: bool = false, "enableTopicMessageTypeCheck", mutable;
         /// Maximum number of consumer groups.
         max_groups: usize = 200_000, "maxGroups", mutable, range(1..=10_000_000);
+        /// How long a broker that starts or becomes master waits for the cluster's catalog before it serves with the settings that it
+        /// has, ms. -1: for ever.
+        catalog_wait_ms: i64 = 10_000, "catalogWaitMillis", range(-1..=86_400_000);
         /// Maximum number of stored offsets of consumer groups. A group has one for each queue.
         max_offsets: usize = 5_000_000, "maxOffsets", mutable, range(10..=100_000_000);
         /// Maximum number of messages that one group has received and not acknowledged.

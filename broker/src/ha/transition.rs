@@ -271,6 +271,7 @@ impl Replication {
         }
         apply_role(&self.config, BrokerRole::Slave, self.identity.id);
         self.log.journal.follow();
+        self.log.catch_up.follow();
         self.slaves.dismiss().await;
         self.store.reconfigure(&self.config.get().store_config());
         self.master.forget();
@@ -314,6 +315,7 @@ impl Replication {
         self.forwarding.end();
         self.slaves.lead(role, log_end);
         apply_role(&self.config, role, 0);
+        self.log.catch_up.lead(is_clean && !self.role.is_elected());
         self.slaves.pass(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);

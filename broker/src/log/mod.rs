@@ -7,12 +7,14 @@
 //! | `journal` | builds the tables from the log, and is the only way to change them |
 //! | `slaves` | the connected slaves, and the changes that wait for them |
 //! | `durable` | when a change may be answered |
+//! | `catch_up` | whether the tables have caught up with the cluster's catalog |
 //! | `copies` | appends copies of waiting messages |
 //! | `keeper` | the work on the journal that no request asks for |
 //! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
 //! | `import`, `complete`, `export` | read the tables from their files, and write them there |
 
+mod catch_up;
 mod complete;
 mod copies;
 mod durable;
@@ -42,6 +44,7 @@ use crate::state::Tables;
 use journal::{Journal, StoreLog, Writer};
 use slaves::Slaves;
 
+pub(crate) use catch_up::{CatchUp, Phase};
 pub(crate) use complete::complete_from_exports;
 pub(crate) use copies::CopyRoom;
 pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
@@ -55,6 +58,7 @@ pub(crate) struct Log {
     store: Arc<Store>,
     slaves: Arc<Slaves>,
     pub(crate) journal: Journal<StoreLog>,
+    pub(crate) catch_up: CatchUp,
     pub(crate) expiry_clock: Arc<ExpiryClock>,
     /// Why the journal's last tick has failed.
     trouble: Mutex<Option<String>>,
@@ -84,6 +88,7 @@ impl Log {
             clock,
             store,
             slaves,
+            catch_up: CatchUp::new(journal.tables().catalog.clone()),
             journal,
             trouble: Mutex::default(),
             snapshot_wanted: AtomicBool::new(false),

@@ -278,7 +278,7 @@ impl Registrar {
                 // With many topics, this takes some time.
                 let make = async || {
                     let registrar = self.clone();
-                    let make = move || registrar.encode(registrar.topics.to_body());
+                    let make = move || registrar.encode(registrar.log.routed_topics());
                     in_thread(make).await
                 };
                 match whole.get_or_try_init(make).await {
@@ -300,6 +300,7 @@ impl Registrar {
         }
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         if refusal.is_none() {
+            self.log.catch_up.hear_name_server(answer.has_catalog);
             self.log
                 .expiry_clock
                 .note_name_server(&server, answer.time_ms);

@@ -131,7 +131,13 @@ fn fault((object, reason): (String, String)) -> ArchiveFault {
 
 /// Code 31073.
 pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let adopted = broker.archiver.adopt().await?;
+    let adopted = broker.archiver.adopt().await;
+    // An adoption that fails may have raised some times too.
+    broker
+        .cluster
+        .raise_times(broker.cluster.longer_times())
+        .await?;
+    let adopted = adopted?;
     let mut body = ArchiveAdoption::default();
     body.added = adopted.added as i64;
     body.dropped = adopted.dropped as i64;
@@ -164,6 +170,19 @@ pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled 
     let header: RecoverExpiredRequest<'_> = request.header()?;
     broker.catalog.check_name(header.topic)?;
     require_topic(broker, Some(header.topic))?;
+    let kept_hours = broker
+        .log
+        .tables()
+        .kept_hours(&broker.config.to_arc(), header.topic);
+    if let Some(hours) = header
+        .hours
+        .filter(|hours| *hours > kept_hours && broker.catalog.has_archive)
+    {
+        broker
+            .cluster
+            .raise_times([(header.topic.to_owned(), hours)].into())
+            .await?;
+    }
     let body = broker.archiver.recover(header.topic, header.hours).await?;
     Ok(success(request).with_body(body.to_wire()))
 }

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{
     Assignment, Assignments, MessageModel, MessageQueue, QueryAssignmentRequest, SetModeRequest,
     TopicRouteData,
 };
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::catalog::entries::ConsumeMode;
 use minimq_protocol::{Command, name, perm};
 
 use crate::base::{Refusal, spawn};
+use crate::cluster::Sender;
 use crate::services::Broker;
 use crate::state::{Change, MAX_QUEUES};
 
@@ -24,6 +27,7 @@ const ROUTE_TIME: Duration = Duration::from_secs(1);
 pub(crate) fn set_mode(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     let durability = broker.log.begin_change().synced();
     let wanted = SetModeRequest::from_json(&request.body)
@@ -45,18 +49,18 @@ pub(crate) fn set_mode(
             "retry topic is not allowed to set mode",
         ));
     }
-    if !broker.topics.contains(topic) {
-        return Err(Refusal::new(
-            response::TOPIC_NOT_EXIST,
-            format!("topic[{topic}] not exist"),
-        ));
+    if broker.cluster.governs() {
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let (group, topic) = (&wanted.consumer_group, &wanted.topic);
+            let change = broker
+                .cluster
+                .set_mode(group, topic, ConsumeMode { share }, &sender)
+                .await?;
+            Ok(PendingResponse::after(change, success(&sender.request)))
+        }));
     }
-    broker.catalog.group_or_create(group).ok_or_else(|| {
-        broker.catalog.no_group(
-            group,
-            format!("subscription group [{group}] does not exist"),
-        )
-    })?;
+    broker.cluster.prepare_mode(group, topic)?;
     let mut writer = broker.log.writer()?;
     writer.write([Change::Mode {
         group: group.into(),

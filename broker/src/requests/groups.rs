@@ -9,6 +9,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGroupConfigRequest};
 
 use crate::base::Refusal;
+use crate::cluster::Sender;
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
@@ -17,17 +18,19 @@ use super::context::{Handled, PendingResponse, success};
 pub(crate) fn update_and_create(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let group = FullGroup::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
-    set_all(broker, vec![group], request)
+    set_all(broker, vec![group], request, rights)
 }
 
 /// Code 225.
 pub(crate) fn update_and_create_list(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = GroupsToSet::from_json(&request.body).map_err(|error| {
@@ -35,7 +38,7 @@ pub(crate) fn update_and_create_list(
             "the body is not a list of consumer groups: {error}"
         ))
     })?;
-    set_all(broker, list.groups, request)
+    set_all(broker, list.groups, request, rights)
 }
 
 /// Code 201.
@@ -47,10 +50,25 @@ pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
 }
 
 /// Code 207.
-pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+pub(crate) fn delete(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;
     let removes_offsets = header.remove_offset || header.clean_offset == Some(true);
+    if broker.cluster.governs() {
+        let group = header.group_name.to_owned();
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let change = broker
+                .cluster
+                .delete_group(&group, removes_offsets, &sender)
+                .await?;
+            Ok(PendingResponse::after(change, success(&sender.request)))
+        }));
+    }
     let change = broker
         .catalog
         .delete_group(header.group_name, removes_offsets)?;
@@ -68,10 +86,18 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 fn set_all(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     groups: Vec<FullGroup>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
+    if broker.cluster.governs() {
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let change = broker.cluster.set_groups(groups, &sender).await?;
+            Ok(PendingResponse::after(change, success(&sender.request)).and_registered(true))
+        }));
+    }
     let (change, changes_topic) = broker.catalog.set_groups(groups)?;
     Ok(PendingResponse::after(change, success(request)).and_registered(changes_topic))
 }

@@ -73,6 +73,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     let pauses;
     if let Some(group) = header.consumer_group {
         if !broker.groups.contains(group)
+            && !broker.cluster.governs()
             && let Ok(caller) = request.header::<SdkCaller<'_>>()
         {
             let copy = copy_missing_group(&broker.catalog, &broker.client, group, &caller);

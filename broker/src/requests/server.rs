@@ -17,10 +17,10 @@ use crate::services::Broker;
 use super::clients::consumer_group_left;
 use super::context::RequestContext;
 use super::{
-    access, admin, archive, assignment, clients, expiry, filter_servers, filters, groups,
-    heartbeat, locks, offsets, one_queue, pull, query, quotas, receive, received_queues,
-    replication, reset, retries, sdk, send, statistics, timers, topics, transactions, users,
-    withdrawal,
+    access, admin, archive, assignment, catching_up, clients, cluster, expiry, filter_servers,
+    filters, groups, heartbeat, locks, offsets, one_queue, pull, query, quotas, receive,
+    received_queues, replication, reset, retries, sdk, send, statistics, timers, topics,
+    transactions, users, withdrawal,
 };
 
 /// The broker as a service.
@@ -32,6 +32,25 @@ impl BrokerService {
     /// Serves this broker.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         Self { broker }
+    }
+
+    /// Rights are checked after the wait, so that the first answer obeys the catalog.
+    async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
+        let held = session.held.take().unwrap_or_default();
+        if !held.is_empty() {
+            self.broker.cluster.soon_caught_up().await;
+        }
+        for command in held {
+            answers.answers_to(command.code);
+            if catching_up::admits(&self.broker, session.peer, &command) {
+                self.request(session, command, answers);
+            } else {
+                answers.answer(
+                    command.id(),
+                    self.broker.cluster.refusal().to_answer(command.id()),
+                );
+            }
+        }
     }
 
     /// Serves each queued request after the sends before it. The sends after the last one stay collected.
@@ -63,9 +82,15 @@ impl Service for BrokerService {
 
     fn begin_of_read(&self, session: &mut Session) {
         session.timer.begin();
+        if !self.broker.log.catch_up.serves() {
+            session.held.get_or_insert_default();
+        }
     }
 
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
+        if session.held.is_some() {
+            return false;
+        }
         let send = match &self.broker.access {
             Some(control) => access::allowed_send(control, session.peer, frame),
             None => UsualSend::read(frame),
@@ -76,6 +101,11 @@ impl Service for BrokerService {
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
         if command.serialize == minimq_protocol::SerializeType::Rocketmq {
             command.code = whole_code(command.code);
+        }
+        if let Some(held) = &mut session.held
+            && !catching_up::is_exempt(&self.broker, &command)
+        {
+            return held.push(command);
         }
         if !session.sends.is_empty()
             && (command.code == request::END_TRANSACTION || removes_messages(command.code))
@@ -101,6 +131,9 @@ impl Service for BrokerService {
     }
 
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
+        if session.held.is_some() {
+            Box::pin(self.serve_held(session, answers)).await;
+        }
         if !session.queued.is_empty() {
             // Boxed, like the rare future below.
             Box::pin(self.serve_queued(session, answers)).await;
@@ -188,7 +221,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
-        request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, assignment::set_mode),
+        request::SET_MESSAGE_REQUEST_MODE => cx.slow_as(command, assignment::set_mode),
         request::GET_RECEIVED_QUEUES => cx.slow_as(command, received_queues::received_queues),
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
         request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
@@ -224,17 +257,17 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::UPDATE_AND_CREATE_TOPIC_LIST => {
             cx.slow_as(command, topics::update_and_create_list)
         }
-        request::DELETE_TOPIC_IN_BROKER => cx.slow(command, topics::delete),
+        request::DELETE_TOPIC_IN_BROKER => cx.slow_as(command, topics::delete),
         request::PREVIEW_EXPIRY => expiry::serve(cx, command),
         request::PURGE_TOPIC => cx.slow_with(Peer::Archive, command, topics::purge),
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
-            cx.slow(command, groups::update_and_create);
+            cx.slow_as(command, groups::update_and_create);
         }
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
-            cx.slow(command, groups::update_and_create_list);
+            cx.slow_as(command, groups::update_and_create_list);
         }
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow_as(command, groups::get_all),
-        request::DELETE_SUBSCRIPTIONGROUP => cx.slow(command, groups::delete),
+        request::DELETE_SUBSCRIPTIONGROUP => cx.slow_as(command, groups::delete),
         request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
         request::END_TRANSACTION => transactions::end_transaction(cx.broker, &command, cx.answers),
         request::RESUME_CHECK_HALF_MESSAGE => cx.slow(command, transactions::resume),
@@ -298,6 +331,9 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
                 Box::pin(archive::recover(broker, request))
             })
         }
+        request::GET_CATALOG_STANDING => cx.slow_as(command, cluster::standing),
+        request::GET_SET_SETTINGS => cx.slow(command, cluster::settings),
+        request::JOIN_CATALOG => cx.slow(command, cluster::join),
         request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

@@ -14,8 +14,11 @@ use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest, PurgeTopicRequest,
     PurgeTopicResponse,
 };
+use minimq_protocol::internal::catalog::sets::{MARK_FIELD, SETS_FIELD};
+use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
+use crate::cluster::Sender;
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, Removal, success, success_default_remark};
@@ -47,7 +50,13 @@ pub(crate) fn update_and_create(
     });
     let changes = header.attributes.map(attribute_changes).transpose();
     topic.extras.attributes = changes.map_err(Refusal::error)?;
-    set_all(broker, vec![topic], rights, success_default_remark(request))
+    set_all(
+        broker,
+        vec![topic],
+        request,
+        rights,
+        success_default_remark(request),
+    )
 }
 
 /// Code 18.
@@ -59,27 +68,43 @@ pub(crate) fn update_and_create_list(
     broker.log.refuse_on_slave()?;
     let list = TopicsToSet::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a list of topics: {error}")))?;
-    set_all(broker, list.topics, rights, success(request))
+    set_all(broker, list.topics, request, rights, success(request))
 }
 
 /// Code 215.
-pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+pub(crate) fn delete(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Result<PendingResponse, Refusal> {
     let DeleteTopicRequest { topic, .. } = request.header()?;
+    let marks = request.ext.contains(MARK_FIELD);
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.catalog.check_name(topic)?;
         // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,
         // so a slave only agrees. The remark and the kind of the refusal stay, for a client that has taken it for the master.
         let mut answer = not_master.to_answer(request.id());
-        if !*broker.master.watch_away().borrow() {
+        if !marks && !*broker.master.watch_away().borrow() {
             answer.code = response::SUCCESS;
         }
         return Ok(answer.into());
     }
-    let change = broker.catalog.delete_topic(topic, || {
-        broker.positions.outdate_offsets(topic);
-        broker.pulls.release_pulls_of(topic);
-    })?;
     let topic = topic.to_owned();
+    if broker.cluster.governs() || marks {
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let change = if marks {
+                broker.cluster.delete_everywhere(&topic, &sender).await?
+            } else {
+                broker.cluster.delete_placement(&topic, &sender).await?
+            };
+            let response = PendingResponse::after(change, success(&sender.request));
+            Ok(response
+                .and_registered(true)
+                .and_noted(Removal::Deletion { topic }))
+        }));
+    }
+    let change = broker.cluster.delete_own_topic(&topic)?;
     Ok(PendingResponse::after(change, success(request)).and_noted(Removal::Deletion { topic }))
 }
 
@@ -106,19 +131,48 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
 /// Code 351.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicConfigRequest<'_> = request.header()?;
-    let Some(topic) = broker.topics.entry(header.topic) else {
+    let body = if request.ext.contains(SETS_FIELD) {
+        let entry = broker
+            .log
+            .tables()
+            .catalog
+            .entry(&Kind::Topic.key(header.topic));
+        entry.map(|entry| entry.value.0.into_bytes())
+    } else {
+        let topic = broker.topics.entry(header.topic);
+        topic
+            .filter(|topic| !broker.log.catch_up.has_left(topic))
+            .map(|topic| topic.to_wire())
+    };
+    let Some(body) = body else {
         let remark = format!("No topic in this broker. topic: {}", header.topic);
         return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
     };
-    Ok(success(request).with_body(topic.to_wire()))
+    Ok(success(request).with_body(body))
 }
 
 fn set_all(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     topics: Vec<FullTopic>,
+    request: &Command,
     rights: &Rights,
     answer: Command,
 ) -> Result<PendingResponse, Refusal> {
+    let sets = request
+        .ext
+        .get(SETS_FIELD)
+        .map(|sets| sets.split_terminator(';').map(str::to_owned).collect());
+    if broker.cluster.governs() || sets.is_some() {
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let (remark, change) = broker.cluster.set_topics(topics, sets, &sender).await?;
+            let answer = match remark {
+                Some(remark) => answer.with_remark(remark),
+                None => answer,
+            };
+            Ok(PendingResponse::after(change, answer).and_readers_adopted())
+        }));
+    }
     // A negative number of queues is refused as such.
     for topic in topics.iter().filter(|topic| topic.read_queue_nums >= 0) {
         broker

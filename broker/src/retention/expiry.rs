@@ -69,7 +69,7 @@ impl Retention {
             loop {
                 if self.log.config().is_slave() {
                     self.rounds.lock().clear();
-                } else if self.is_round_due(tier) {
+                } else if self.log.catch_up.is_current() && self.is_round_due(tier) {
                     let retention = self.clone();
                     // It fails only if the runtime ends.
                     let _ = in_thread(move || retention.expire(tier)).await;

@@ -297,6 +297,14 @@ impl SimulatedPeers {
 }
 
 impl Peers for SimulatedPeers {
+    fn request(
+        &self,
+        _: Target<'_>,
+        _: minimq_protocol::Command,
+    ) -> Call<minimq_protocol::Command> {
+        at_once(Err(no_answer()))
+    }
+
     fn register(
         &self,
         _: Target<'_>,

@@ -13,6 +13,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         floors,
         archived,
         groups,
+        catalog,
         account_quotas,
         offsets,
         late_starts,
@@ -47,6 +48,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     content.extend(offsets.all().map(|offsets| format!("offsets {offsets:?}")));
     let changes = archived
         .items(usize::MAX)
+        .chain(catalog.items())
         .chain(account_quotas.items())
         .chain(late_starts.items())
         .chain(received.items(usize::MAX))

@@ -10,6 +10,7 @@ use minimq_protocol::body::{
 };
 
 use super::archive_change::{ArchiveEdit, Owner};
+use super::catalog_copy::CopyEdit;
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
@@ -124,6 +125,12 @@ pub(crate) enum Change {
         topic: Arc<str>,
         share: Option<i32>,
     },
+    ModeRemoved {
+        group: Arc<str>,
+        topic: String,
+    },
+    /// The copy of the cluster's catalog changes.
+    Catalog(CopyEdit),
 }
 
 impl Change {
@@ -225,6 +232,8 @@ impl Change {
                 .text(group)
                 .text(topic)
                 .number(share.map_or(0, |share| i64::from(share) + 1)),
+            Self::Catalog(edit) => edit.encode(out.kind(40)),
+            Self::ModeRemoved { group, topic } => out.kind(41).text(group).text(topic),
         };
     }
 
@@ -341,6 +350,11 @@ impl Change {
             },
             24 => ArchiveEdit::decode_change(&mut read)?,
             25 => Self::ArchiveOwner(Owner::decode(&mut read)?),
+            40 => Self::Catalog(CopyEdit::decode(&mut read)?),
+            41 => Self::ModeRemoved {
+                group: read.text()?.into(),
+                topic: read.text()?,
+            },
             _ => return None,
         })
     }

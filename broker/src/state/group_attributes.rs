@@ -60,6 +60,6 @@ pub(super) fn changed_for(
     Ok(Some(attributes).filter(|all| !all.is_empty()))
 }
 
-pub(super) fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
+pub(crate) fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
     super::attributes::remove_refused(&mut extras.attributes, check)
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minimq_protocol::internal::catalog::entries::ConsumeMode;
+
 use crate::base::{HashMap, RwLock, rank};
 
 use super::change::Change;
@@ -114,6 +116,15 @@ impl Received {
     /// `None` if no mode was set.
     pub(crate) fn mode(&self, group: &str, topic: &str) -> Option<Option<i32>> {
         self.0.read().modes.get(group)?.get(topic).copied()
+    }
+
+    /// A group's modes by topic.
+    pub(crate) fn modes_of(&self, group: &str) -> BTreeMap<String, ConsumeMode> {
+        let content = self.0.read();
+        let modes = content.modes.get(group).into_iter().flatten();
+        modes
+            .map(|(topic, &share)| (topic.to_string(), ConsumeMode { share }))
+            .collect()
     }
 
     pub(crate) fn swap(&self, other: &Self) {

@@ -4,6 +4,7 @@ mod account_quotas;
 mod archive_change;
 mod archived;
 pub(crate) mod attributes;
+mod catalog_copy;
 mod change;
 mod delay;
 mod deployed;
@@ -25,6 +26,7 @@ mod topics;
 
 pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
 pub(crate) use archived::{Archived, ArchivedTopic, asked_hours, long_hours};
+pub(crate) use catalog_copy::{CatalogCopy, CopyEdit};
 pub(crate) use change::{Change, QUEUE_ENDS};
 pub(crate) use delay::DelayQueue;
 pub(crate) use deployed::{Attached, Deployed, OnError, module_changes, note};

@@ -8,6 +8,7 @@ use crate::filter::registered::RegisteredFilters;
 
 use super::account_quotas::AccountQuotas;
 use super::archived::Archived;
+use super::catalog_copy::CatalogCopy;
 use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
@@ -25,6 +26,7 @@ use super::topics::TopicTable;
 /// The tables. Services read them, and change them through the journal.
 #[derive(Debug)]
 pub(crate) struct Tables {
+    pub(crate) catalog: Arc<CatalogCopy>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) floors: Arc<Floors>,
     pub(crate) archived: Arc<Archived>,
@@ -45,6 +47,7 @@ pub(crate) struct Tables {
 impl Tables {
     pub(crate) fn empty(filters: Arc<RegisteredFilters>) -> Self {
         Self {
+            catalog: Arc::default(),
             topics: Arc::default(),
             floors: Arc::default(),
             archived: Arc::default(),
@@ -128,6 +131,10 @@ impl Tables {
                 topic,
                 share,
             } => self.received.set_mode(group, topic, share),
+            Change::ModeRemoved { group, topic } => {
+                self.received.forget_modes(Some(&group), Some(&topic))
+            }
+            Change::Catalog(edit) => self.catalog.apply(edit),
             // These concern the log, not the tables.
             Change::CopiesFollow
             | Change::CopiesNoted
@@ -200,6 +207,7 @@ impl Tables {
             .chain(self.account_quotas.items())
             .chain(filters.map(|change| vec![change]))
             .chain(deployed)
+            .chain(self.catalog.items())
             .chain(self.progress().map(|change| vec![change]))
     }
 
@@ -251,6 +259,8 @@ impl Tables {
         self.delay.replace(other.delay.to_wrapper());
         self.ended.swap(&other.ended);
         self.timers.swap(&other.timers);
+        // Last, because its version says that the other tables are current.
+        self.catalog.swap(&other.catalog);
     }
 
     /// Takes the offsets of a file or of a master without a journal. That broker may have numbered half messages anew, so it is

@@ -56,7 +56,7 @@ impl<'s> WaitQueue<'s> {
             })
     }
 
-    pub(super) fn all(store: &'s Store) -> impl Iterator<Item = Self> {
+    pub(crate) fn all(store: &'s Store) -> impl Iterator<Item = Self> {
         let levels = Self::levels(store).map(|(_, queue)| queue);
         levels.chain(Self::timers(store)).chain(Self::halves(store))
     }

@@ -45,6 +45,10 @@ impl Waiting {
         timers_busy_since: &mut Option<Instant>,
     ) -> i64 {
         let latest_ms = now_ms + LONGEST_MS;
+        // A delivery would pass for a new message of a topic that was deleted meanwhile.
+        if !self.log.catch_up.serves() {
+            return now_ms + RETRY_MS;
+        }
         if self.log.journal.writer().is_ok() {
             return latest_ms.min(self.serve_queues(now_ms, timers_busy_since));
         }

@@ -145,7 +145,10 @@ fn subject(change: &Change) -> String {
         Change::Lock { group, .. } => format!("locks of group {group:?}"),
         Change::Filter { group, .. } => format!("the SQL filter of group {group:?}"),
         Change::Received { group, .. } => format!("messages in flight of group {group:?}"),
-        Change::Mode { group, .. } => format!("whether group {group:?} pulls or receives"),
+        Change::Catalog(_) => "a part of the copy of the cluster's catalog".to_owned(),
+        Change::Mode { group, .. } | Change::ModeRemoved { group, .. } => {
+            format!("whether group {group:?} pulls or receives")
+        }
         Change::ModulePart { .. } => "a part of a filter's module".to_owned(),
         Change::FilterDeployed(version) => format!("the deployment of filter {:?}", version.name),
         Change::FilterDeleted(name, _) => format!("the deletion of filter {name:?}"),

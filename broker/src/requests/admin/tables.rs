@@ -14,8 +14,9 @@ use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 /// Code 21.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
-    body.topic_config_table
-        .retain(|topic, _| rights.shows([Level::List.on_topic(topic)]));
+    body.topic_config_table.retain(|name, topic| {
+        rights.shows([Level::List.on_topic(name)]) && !broker.log.catch_up.has_left(topic)
+    });
     Ok(success(request).with_body(body.to_wire()))
 }
 

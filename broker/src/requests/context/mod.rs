@@ -51,6 +51,8 @@ pub(crate) struct PendingResponse {
     tells_name_servers: bool,
     asks_other_sets: bool,
     removal: Option<Removal>,
+    /// Work that gives the real answer.
+    deferred: Option<BoxFuture<'static, Result<Self, Refusal>>>,
 }
 
 impl From<Command> for PendingResponse {
@@ -61,6 +63,7 @@ impl From<Command> for PendingResponse {
             tells_name_servers: false,
             asks_other_sets: false,
             removal: None,
+            deferred: None,
         }
     }
 }
@@ -71,6 +74,17 @@ impl PendingResponse {
         Self {
             change,
             ..answer.into()
+        }
+    }
+
+    /// The answer of work that waits for the name servers, and holds neither a thread nor a turn. Only for [`RequestContext::slow`].
+    pub(crate) fn deferred(
+        request: &Command,
+        work: impl Future<Output = Result<Self, Refusal>> + Send + 'static,
+    ) -> Self {
+        Self {
+            deferred: Some(Box::pin(work)),
+            ..success(request).into()
         }
     }
 
@@ -249,9 +263,14 @@ impl RequestContext<'_, '_> {
             };
             // The request keeps the read buffer alive, so it is dropped with the work.
             let worker = broker.clone();
-            let done = in_thread(move || work(&worker, &request)).await;
-            drop(removal);
+            let mut done = in_thread(move || work(&worker, &request)).await;
             drop(permit);
+            if let Ok(Ok(response)) = &mut done
+                && let Some(deferred) = response.deferred.take()
+            {
+                done = Ok(deferred.await);
+            }
+            drop(removal);
             drop(admission);
             match done {
                 Ok(Ok(done)) => responder.respond(done.finish(&broker).await),

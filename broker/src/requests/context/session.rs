@@ -23,6 +23,8 @@ pub(crate) struct Session {
     pub(crate) sends: Collected,
     /// Requests of this read that wait for some of its sends.
     pub(crate) queued: Vec<Queued>,
+    /// Requests of this read that wait until the broker has caught up with the catalog. `None`: it has.
+    pub(crate) held: Option<Vec<Command>>,
     /// Requests of this read that go to a new master.
     pub(crate) forwarded: Forwarded,
     /// What this connection's pulls count to.
@@ -43,6 +45,7 @@ impl Session {
         Self {
             sends: Collected::new(store),
             queued: Vec::new(),
+            held: None,
             forwarded: Forwarded::new(),
             gets: GetCache::default(),
             timer: ReadTimer::default(),

@@ -20,6 +20,7 @@ use minimq_protocol::header::{
     RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse,
     TAKES_PARTS, UnRegisterBrokerRequest,
 };
+use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_remoting::Client;
 use tokio::net::TcpStream;
 
@@ -104,6 +105,10 @@ fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
 }
 
 impl Peers for RemotePeers {
+    fn request(&self, server: Target<'_>, request: Command) -> Call<Command> {
+        self.call_any(server, request, Ok)
+    }
+
     fn register(
         &self,
         server: Target<'_>,
@@ -117,7 +122,8 @@ impl Peers for RemotePeers {
         if let Some(epoch) = master_epoch {
             request = request.with_ext(MASTER_EPOCH, &epoch.to_string());
         }
-        self.call_any(server, request, |answer| {
+        let cluster = header.cluster_name.to_owned();
+        self.call_any(server, request, move |answer| {
             let header = answer
                 .header::<RegisterBrokerResponse<'_>>()
                 .unwrap_or_default();
@@ -128,6 +134,7 @@ impl Peers for RemotePeers {
                 replaced_master: answer.ext.get(REPLACED_MASTER).map(str::to_owned),
                 master_addr: header.master_addr.map(str::to_owned),
                 ha_server_addr: header.ha_server_addr.map(str::to_owned),
+                has_catalog: announces_catalog(&answer, &cluster),
                 time_ms: answer
                     .ext
                     .get(NAME_SERVER_TIME)

@@ -1,0 +1,183 @@
+//! Changes the catalog: catches up, computes the edits from the current entries, proposes them, and applies the result.
+
+use std::time::Duration;
+
+use minimq_common::acl::internal::Rights;
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::map::{self, Proposal, Reason};
+use minimq_protocol::internal::catalog::setting::Kind;
+use tokio::time::{Instant, timeout};
+
+use crate::base::{Refusal, may_block};
+use crate::log::PendingChange;
+
+use super::follow::LEADER_TIMEOUT;
+use super::{Cluster, Work};
+
+/// How long a change waits for the changes before it, and for how long it is repeated after conflicts.
+const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Not generic, so that the code of a change is compiled once.
+type Editor<'a> = &'a mut (dyn FnMut(&Content, &mut Edits) -> Result<(), Refusal> + Send);
+
+/// A request with the rights of its sender.
+pub(crate) struct Sender {
+    pub(crate) request: Command,
+    pub(crate) rights: Rights,
+}
+
+impl Sender {
+    pub(crate) fn of(request: &Command, rights: &Rights) -> Self {
+        Self {
+            request: request.clone(),
+            rights: rights.clone(),
+        }
+    }
+
+    /// Catching up may have withdrawn the rights with which the request was admitted.
+    pub(crate) fn check_again(&self) -> Result<(), Refusal> {
+        Ok(self.rights.require_named(&self.request)?)
+    }
+}
+
+impl Cluster {
+    /// Returns when this master has applied the edits. `edit` is called again if another change comes first.
+    pub(crate) async fn change<T: Send>(
+        &self,
+        mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
+    ) -> Result<T, Refusal> {
+        self.probe().await;
+        if !self.governs() {
+            return Err(no_catalog());
+        }
+        let mut work = timeout(CONTENTION_TIMEOUT, self.take_turn())
+            .await
+            .map_err(|_| busy())?;
+        let mut result = None;
+        let mut editor = |content: &Content, edits: &mut Edits| {
+            edit(content, edits).map(|value| result = Some(value))
+        };
+        self.change_in_turn(&mut work, &mut editor).await?;
+        result.ok_or_else(busy)
+    }
+
+    /// As [`Cluster::change`], for settings that the journal keeps.
+    pub(crate) async fn change_journalled<T: Send>(
+        &self,
+        edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
+    ) -> Result<(T, PendingChange), Refusal> {
+        // The name servers have the change, so it is not lost with a master that has no slave.
+        let durability = self.log.begin_change().synced().allow_without_slave();
+        self.log.refuse_on_slave()?;
+        self.log.refuse_changes()?;
+        let result = self.change(edit).await?;
+        Ok((result, durability.until(self.log.end())))
+    }
+
+    pub(super) async fn change_in_turn(
+        &self,
+        work: &mut Work,
+        edit: Editor<'_>,
+    ) -> Result<(), Refusal> {
+        let deadline = Instant::now() + CONTENTION_TIMEOUT;
+        loop {
+            let update = self.read_now(work).await?;
+            // A journal that refuses must not keep a user from being revoked.
+            let mut applied = self.take_answer(work, Ok(update));
+            let Some(content) = self.latest() else {
+                return applied.and(Err(self
+                    .why_not_following()
+                    .map_or_else(no_catalog, Refusal::error)));
+            };
+            let mut edits = Edits::default();
+            may_block(|| edit(&content, &mut edits))?;
+            let keys: Vec<String> = edits.values.keys().cloned().collect();
+            let proposals = content.proposals(edits);
+            drop(content);
+            if !proposals.is_empty() {
+                // If the proposal fails, this undoes what `edit` has done to the tables.
+                work.unapplied.extend(keys.iter().cloned());
+                match self.propose(&proposals).await {
+                    Err(refusal)
+                        if refusal.reason == Reason::Conflict && Instant::now() < deadline =>
+                    {
+                        continue;
+                    }
+                    proposed => proposed?,
+                }
+                let update = self
+                    .read_now(work)
+                    .await
+                    .map_err(|refusal| self.not_applied(&refusal.remark))?;
+                applied = self.take_answer(work, Ok(update));
+            }
+            return self.check_applied(work, &keys, applied);
+        }
+    }
+
+    async fn propose(&self, proposals: &[Proposal]) -> Result<(), map::Refusal> {
+        let name_servers = self.name_servers.clone().retrying_for(LEADER_TIMEOUT);
+        for (done, proposal) in proposals.iter().enumerate() {
+            name_servers
+                .propose(proposal)
+                .await
+                .map_err(|refusal| match done {
+                    0 => refusal,
+                    _ => map::Refusal::new(
+                        refusal.reason,
+                        format!("only a part of the request is done, so repeat it: {refusal}"),
+                    ),
+                })?;
+        }
+        Ok(())
+    }
+
+    fn check_applied(
+        &self,
+        work: &Work,
+        keys: &[String],
+        round: Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        if self.latest().is_none() {
+            return Err(self.not_applied(
+                &self
+                    .why_not_following()
+                    .unwrap_or_else(|| "this broker is no longer master".to_owned()),
+            ));
+        }
+        for key in keys {
+            let why = match Kind::split(key) {
+                Some((Kind::UserDeletions | Kind::Signers, _)) => None,
+                Some((Kind::User, _)) => self.why_pending(&Kind::User.key("")),
+                _ if !work.unapplied.contains(key) => None,
+                _ => self
+                    .why_pending(key)
+                    .or_else(|| Some(round.as_ref().err()?.remark.to_string())),
+            };
+            if let Some(why) = why {
+                return Err(self.not_applied(&why));
+            }
+        }
+        Ok(())
+    }
+
+    fn not_applied(&self, why: &str) -> Refusal {
+        Refusal::error(format!(
+            "the catalog has the change, but {} has not applied it yet: {why}",
+            self.identity.name
+        ))
+    }
+}
+
+fn no_catalog() -> Refusal {
+    Refusal::error("the cluster has no catalog: run `mqadmin cluster init`")
+}
+
+fn busy() -> Refusal {
+    Refusal::new(
+        response::SYSTEM_BUSY,
+        "nothing is changed, because earlier changes still wait for the name servers: try again",
+    )
+}

@@ -1,0 +1,85 @@
+//! Leads from each kind of entry to the code that applies it, and that renders the tables as such entries.
+
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::entries::SetEntry;
+use minimq_protocol::internal::catalog::map::{Entry, Version};
+use minimq_protocol::internal::catalog::setting::Kind;
+
+use crate::base::Refusal;
+use crate::state::Change;
+
+use super::Cluster;
+use super::apply::Batch;
+
+/// The kinds that the journal has, in the order in which they are applied: a topic is served only with its filters and groups.
+pub(super) const JOURNALLED: [Kind; 10] = [
+    Kind::Set,
+    Kind::Mark,
+    Kind::DroppedMarks,
+    Kind::UserDeletions,
+    Kind::Signers,
+    Kind::AccountQuota,
+    Kind::Filter,
+    Kind::Attachment,
+    Kind::Group,
+    Kind::Topic,
+];
+
+pub(super) fn is_journalled(kind: Kind) -> bool {
+    JOURNALLED.contains(&kind)
+}
+
+impl Cluster {
+    /// Adds the changes that make the tables agree with an entry, or with its removal. The caller holds the journal's writer.
+    /// After an error those changes are still written, and the entry is pending.
+    pub(super) fn apply_entry(
+        &self,
+        kind: Kind,
+        name: &str,
+        entry: Option<&Entry>,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), Refusal> {
+        match kind {
+            Kind::Set => self.apply_set(name, entry, batch),
+            Kind::Mark => self.apply_mark(name, entry, batch),
+            Kind::Topic => self.apply_topic(name, entry, batch),
+            Kind::Group => self.apply_group(name, entry, batch),
+            Kind::AccountQuota | Kind::Filter | Kind::Attachment => Ok(()),
+            Kind::DroppedMarks | Kind::User | Kind::UserDeletions | Kind::Signers => Ok(()),
+        }
+    }
+
+    /// The settings in force, as entries.
+    pub(super) fn own_settings(&self) -> Edits {
+        let mut own = Edits::default();
+        self.render_topics(&mut own);
+        self.render_groups(&mut own);
+        own
+    }
+
+    /// Applies the entries that stay out of the journal.
+    pub(super) fn apply_secrets(&self, _content: &Content) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// The version of the catalog that the users come from.
+    pub(super) fn users_version(&self) -> Option<Version> {
+        None
+    }
+
+    /// The state of a set decides which permissions it registers.
+    fn apply_set(
+        &self,
+        name: &str,
+        entry: Option<&Entry>,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), Refusal> {
+        if name == self.identity.name
+            && entry.map(Entry::decode::<SetEntry>).transpose()? != self.copy().set(name)
+        {
+            let version = batch.next_topics_version();
+            batch.push(Change::TopicsVersion(version));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! What operators, clients and the name servers are told about this set's standing.
+
+use std::time::Duration;
+
+use minimq_protocol::internal::catalog::map::Progress;
+use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::refusal::RefusalKind;
+
+use crate::base::Refusal;
+use crate::log::Phase;
+
+use super::Cluster;
+
+/// A shorter failure is not reported, because every election among the name servers causes one.
+const QUIET_FAILURE: Duration = Duration::from_secs(3);
+/// How many pending entries a poll names.
+const MAX_NAMED: usize = 8;
+
+impl Cluster {
+    pub(crate) fn standing(&self) -> Standing {
+        let judged = self
+            .view
+            .lock()
+            .verdict
+            .as_ref()
+            .map(|verdict| verdict.standing);
+        judged.unwrap_or_else(|| match self.copy().version() {
+            _ if !self.governs() => Standing::NoCatalog,
+            Some(_) if self.log.catch_up.is_current() => Standing::Member,
+            _ => Standing::CatchingUp,
+        })
+    }
+
+    pub(crate) fn report(&self) -> StandingReport {
+        // Before the version, so that a slave waits for all that its master has caught up with.
+        let is_caught_up = self.log.catch_up.is_current();
+        let pending = self.view.lock().pending.clone();
+        StandingReport {
+            applied: self.copy().version(),
+            checks_access: self.access.is_some(),
+            is_caught_up,
+            is_master: !self.config.get().is_slave(),
+            pending,
+            serves: self.log.catch_up.serves(),
+            sets: self.copy().sets(),
+            standing: self.standing(),
+            trouble: self.why_not_following(),
+        }
+    }
+
+    pub(super) fn progress(&self) -> Option<Progress> {
+        let applied = self.copy().version()?;
+        let view = self.view.lock();
+        let reason = view
+            .verdict
+            .as_ref()
+            .and_then(|verdict| verdict.reason.clone());
+        let pending = view
+            .pending
+            .iter()
+            .take(MAX_NAMED)
+            .map(|(key, why)| format!("{key}: {why}"));
+        Some(Progress {
+            applied,
+            pending: reason.into_iter().chain(pending).collect(),
+            set: self.identity.name.clone(),
+        })
+    }
+
+    pub(super) fn why_pending(&self, key: &str) -> Option<String> {
+        self.view.lock().pending.get(key).cloned()
+    }
+
+    /// Why changes of the catalog do not reach this broker.
+    pub(crate) fn why_not_following(&self) -> Option<String> {
+        let phase = self.log.catch_up.state().phase;
+        if phase == Phase::Current && !self.governs() {
+            return None;
+        }
+        let view = self.view.lock();
+        let reason = view
+            .verdict
+            .as_ref()
+            .and_then(|verdict| verdict.reason.clone());
+        let state = match phase {
+            Phase::Waiting => "this broker waits until it has caught up with the cluster's catalog",
+            Phase::Stale => {
+                "this broker has not caught up with the cluster's catalog, so it serves with its old settings, while filtered groups \
+                 and reserve.time wait"
+            }
+            Phase::AdminsOnly => "this broker serves only administrators",
+            Phase::Current => {
+                let failure = view
+                    .failure
+                    .as_ref()
+                    .filter(|failure| failure.since.elapsed() >= QUIET_FAILURE);
+                return reason.or_else(|| {
+                    Some(format!(
+                        "this broker cannot follow the cluster's catalog: {}",
+                        failure?.cause
+                    ))
+                });
+            }
+        };
+        let cause = reason.or_else(|| Some(view.failure.as_ref()?.cause.clone()));
+        Some(cause.map_or_else(|| state.to_owned(), |cause| format!("{state}: {cause}")))
+    }
+
+    /// Why producers and consumers are refused.
+    pub(crate) fn why_closed(&self) -> Option<String> {
+        self.why_not_following()
+            .filter(|_| !self.log.catch_up.serves())
+    }
+
+    /// Its kind makes clients ask for the route, and try again.
+    pub(crate) fn refusal(&self) -> Refusal {
+        let kind = match self.log.catch_up.state().phase {
+            Phase::AdminsOnly => RefusalKind::StaleRoute,
+            _ => RefusalKind::NotMaster,
+        };
+        Refusal::unavailable(kind, self.why_not_following().unwrap_or_default())
+    }
+
+    /// What an operator has to look at, although clients are served.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.why_not_following().or_else(|| self.pending_warning()).or_else(|| {
+            let topic = self.copy().paused_topics().into_iter().next()?;
+            Some(format!(
+                "sends to {topic} are paused by a resize: if no mqadmin runs it, repeat `mqadmin topic resize {topic}`, or add --abort"
+            ))
+        })
+    }
+
+    fn pending_warning(&self) -> Option<String> {
+        let view = self.view.lock();
+        let (key, why) = view.pending.first_key_value()?;
+        Some(match view.pending.len() {
+            1 => format!("the catalog's entry {key} is pending: {why}"),
+            count => format!("{count} entries of the catalog are pending, such as {key}: {why}"),
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! What a broker answers while it has not caught up with the catalog, or has to join it.
+
+use std::net::IpAddr;
+
+use minimq_protocol::Command;
+use minimq_protocol::acl_signature::ACCESS_KEY;
+use minimq_protocol::code::request;
+
+use crate::log::Phase;
+use crate::services::Broker;
+
+use super::access;
+
+/// Whether a request is served in any phase, because a set needs it to catch up, or an operator to see why it does not.
+/// Administrators wait like everybody else, since the catalog may have deleted them.
+pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
+    match command.code {
+        request::GET_CATALOG_STANDING
+        | request::GET_SET_SETTINGS
+        | request::GET_BROKER_RUNTIME_INFO
+        | request::GET_BROKER_HA_STATUS
+        | request::REGISTER_FILTER_SERVER
+        | request::ELECT_MASTER
+        | request::HAND_OVER => true,
+        request::READ_LOG | request::GET_FILTER_MODULE | request::GET_BROKER_CONFIG => {
+            let own = broker.account.as_ref().map(|account| account.access_key());
+            broker.access.is_none() || command.ext.get(ACCESS_KEY) == own
+        }
+        _ => false,
+    }
+}
+
+/// Whether a request that has waited is served.
+pub(super) fn admits(broker: &Broker, peer: IpAddr, command: &Command) -> bool {
+    match broker.log.catch_up.state().phase {
+        Phase::Current | Phase::Stale => true,
+        Phase::Waiting => false,
+        Phase::AdminsOnly => {
+            !produces_or_consumes(command.code)
+                && access::check(broker, peer, command).is_ok_and(|rights| rights.is_admin())
+        }
+    }
+}
+
+/// Without access control everybody is an admin, so these are refused by their codes.
+fn produces_or_consumes(code: i32) -> bool {
+    matches!(
+        code,
+        request::SEND_MESSAGE
+            | request::SEND_MESSAGE_V2
+            | request::SEND_BATCH_MESSAGE
+            | request::SEND_REPLY_MESSAGE
+            | request::SEND_REPLY_MESSAGE_V2
+            | request::END_TRANSACTION
+            | request::RECALL_MESSAGE
+            | request::PULL_MESSAGE
+            | request::LITE_PULL_MESSAGE
+            | request::UPDATE_CONSUMER_OFFSET
+            | request::CONSUMER_SEND_MSG_BACK
+            | request::LOCK_BATCH_MQ
+            | request::POP_MESSAGE
+            | request::ACK_MESSAGE
+            | request::BATCH_ACK_MESSAGE
+            | request::CHANGE_MESSAGE_INVISIBLETIME
+            | request::QUERY_ASSIGNMENT
+            | request::DESCRIBE_FOR_SDK
+            | request::HEART_BEAT
+    )
+}

@@ -1,0 +1,190 @@
+//! This set's copy of its cluster's catalog. It has no users, because passwords stay out of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
+use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+
+use crate::base::RwLock;
+
+use super::change::{Change, In, Out};
+
+/// A change of the copy.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum CopyEdit {
+    Store(Entry),
+    Remove(String),
+    /// The copy has all entries of this version.
+    Complete(Version),
+    /// The set no longer belongs to a catalog.
+    Clear,
+}
+
+impl CopyEdit {
+    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
+        match self {
+            Self::Store(entry) => out
+                .kind(0)
+                .text(&entry.key)
+                .number(entry.revision)
+                .text(&entry.value.0),
+            Self::Remove(key) => out.kind(1).text(key),
+            Self::Complete(version) => out.kind(2).text(&version.id).number(version.revision),
+            Self::Clear => out.kind(3),
+        }
+    }
+
+    pub(super) fn decode(read: &mut In<'_, '_>) -> Option<Self> {
+        Some(match read.number()? {
+            0 => Self::Store(Entry {
+                key: read.text()?,
+                revision: read.number()?,
+                value: Opaque(read.text()?),
+            }),
+            1 => Self::Remove(read.text()?),
+            2 => Self::Complete(Version {
+                id: read.text()?,
+                revision: read.number()?,
+            }),
+            3 => Self::Clear,
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CatalogCopy {
+    stored: RwLock<Stored>,
+    may_refuse_sends: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Stored {
+    version: Option<Version>,
+    entries: BTreeMap<String, Entry>,
+    /// This and the next are decoded from the entries, because sends ask for them.
+    sets: BTreeMap<String, SetEntry>,
+    paused_topics: BTreeSet<String>,
+}
+
+impl Stored {
+    fn index(&mut self, key: &str, value: Option<&Opaque>) {
+        match Kind::split(key) {
+            Some((Kind::Set, name)) => match value.and_then(|value| SetEntry::decode(value).ok()) {
+                Some(set) => _ = self.sets.insert(name.to_owned(), set),
+                None => _ = self.sets.remove(name),
+            },
+            Some((Kind::Topic, name)) => {
+                // The search spares a start the decoding of all topics.
+                let resized = value.filter(|value| value.0.contains("\"resize\""));
+                if resized.is_some_and(|value| {
+                    TopicEntry::decode(value).is_ok_and(|topic| topic.is_paused())
+                }) {
+                    self.paused_topics.insert(name.to_owned());
+                } else {
+                    self.paused_topics.remove(name);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl CatalogCopy {
+    /// `None`: this set has joined no catalog.
+    pub(crate) fn version(&self) -> Option<Version> {
+        self.stored.read().version.clone()
+    }
+
+    pub(crate) fn entry(&self, key: &str) -> Option<Entry> {
+        self.stored.read().entries.get(key).cloned()
+    }
+
+    /// Whether a key has exactly this entry, or none.
+    pub(crate) fn has(&self, key: &str, entry: Option<&Entry>) -> bool {
+        self.stored.read().entries.get(key) == entry
+    }
+
+    pub(crate) fn contains(&self, kind: Kind, name: &str) -> bool {
+        !self.has(&kind.key(name), None)
+    }
+
+    pub(crate) fn get<T: Setting>(&self, name: &str) -> Option<T> {
+        self.entry(&T::KIND.key(name))?.decode().ok()
+    }
+
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.stored.read().entries.keys().cloned().collect()
+    }
+
+    /// Each entry is read when it is asked for.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.keys().into_iter().filter_map(|key| self.entry(&key))
+    }
+
+    pub(crate) fn set(&self, name: &str) -> Option<SetEntry> {
+        self.stored.read().sets.get(name).cloned()
+    }
+
+    pub(crate) fn sets(&self) -> BTreeMap<String, SetEntry> {
+        self.stored.read().sets.clone()
+    }
+
+    /// Whether some set is not active, or some topic is paused. Takes no lock.
+    pub(crate) fn may_refuse_sends(&self) -> bool {
+        self.may_refuse_sends.load(Ordering::Acquire)
+    }
+
+    /// Whether a resize has paused the sends to a topic.
+    pub(crate) fn is_paused(&self, topic: &str) -> bool {
+        self.stored.read().paused_topics.contains(topic)
+    }
+
+    pub(crate) fn paused_topics(&self) -> Vec<String> {
+        self.stored.read().paused_topics.iter().cloned().collect()
+    }
+
+    pub(super) fn apply(&self, edit: CopyEdit) {
+        let stored = &mut *self.stored.write();
+        match edit {
+            CopyEdit::Store(entry) => {
+                stored.index(&entry.key, Some(&entry.value));
+                stored.entries.insert(entry.key.clone(), entry);
+            }
+            CopyEdit::Remove(key) => {
+                stored.index(&key, None);
+                stored.entries.remove(&key);
+            }
+            CopyEdit::Complete(version) => stored.version = Some(version),
+            CopyEdit::Clear => *stored = Stored::default(),
+        }
+        self.note_refusals(stored);
+    }
+
+    fn note_refusals(&self, stored: &Stored) {
+        let refuses = !stored.paused_topics.is_empty()
+            || stored
+                .sets
+                .values()
+                .any(|set| set.state != SetState::Active);
+        self.may_refuse_sends.store(refuses, Ordering::Release);
+    }
+
+    /// The items of a snapshot.
+    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+        let version = std::iter::once_with(|| self.version())
+            .flatten()
+            .map(CopyEdit::Complete);
+        self.entries()
+            .map(CopyEdit::Store)
+            .chain(version)
+            .map(|edit| vec![Change::Catalog(edit)])
+    }
+
+    pub(super) fn swap(&self, other: &Self) {
+        self.stored.swap(&other.stored);
+        self.note_refusals(&self.stored.read());
+    }
+}
