@@ -102,14 +102,7 @@ impl Target {
             .into_iter()
             .flat_map(|topology| topology.catalogs)
             .find_map(|catalog| {
-                let proposer = catalog
-                    .master_of(catalog.set_of(broker)?)
-                    .unwrap_or(&catalog.proposer)
-                    .clone();
-                Some(CatalogView {
-                    proposer,
-                    ..catalog
-                })
+                Some(catalog.asking(catalog.proposer_among([catalog.set_of(broker)?])))
             }))
     }
 

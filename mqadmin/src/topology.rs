@@ -113,6 +113,21 @@ impl CatalogView {
         })
     }
 
+    /// Prefers a master of these sets, because a broker checks a topic against its own keys and archive.
+    pub(crate) fn proposer_among<'s>(&self, sets: impl IntoIterator<Item = &'s str>) -> &str {
+        let masters = sets.into_iter().filter_map(|set| self.master_of(set));
+        masters
+            .min_by_key(|addr| **addr != self.proposer)
+            .unwrap_or(&self.proposer)
+    }
+
+    pub(crate) fn asking(&self, proposer: &str) -> Self {
+        Self {
+            proposer: proposer.to_owned(),
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn state_of(&self, set: &str) -> Option<SetState> {
         self.sets.get(set)?.state
     }

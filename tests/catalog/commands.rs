@@ -173,6 +173,25 @@ fn sets_that_serve_without_a_change_are_named() {
     assert!(!cluster.ok("clusterDiagnose").contains("partly deleted"));
     assert_eq!(stored_messages(&cluster, "Orders"), 1);
 
+    // Only broker-b can keep messages for so long, whichever master answers first.
+    cluster.ok("broker alter broker-b --set fileReservedTime=1000");
+    cluster.ok("topic alter Orders --set reserve.time=500");
+    cluster.write(
+        "cluster.yaml",
+        "topics: {Orders: {sets: [broker-b], attributes: {reserve.time: 600}}}",
+    );
+    cluster.ok("apply -f cluster.yaml");
+
+    cluster.ok("topic create Shrunk --queues 2");
+    send_one(&cluster, "Shrunk", "broker-b");
+    cluster.ok("consume Shrunk -g reader --max 1");
+    cluster.ok("sendMessage -t Shrunk -p unread -b broker-b -i 1");
+    assert_says(
+        &cluster.fails("topic alter Shrunk --queues 1", 4),
+        &["reader"],
+    );
+    assert_eq!(queues(&cluster, "Shrunk"), "broker-a:1 broker-b:2");
+
     cluster.stop("b");
     assert_says(
         &cluster.fails("group create billing", 4),

@@ -195,11 +195,6 @@ fn changes_during_init_reach_the_catalog() {
     assert!(!has_user(&cluster, "broker-a", "alice"));
 }
 
-/// Brokers soon register at a name server that has started again.
-fn quickly_registering(sets: &'static str) -> Setup {
-    Setup::sets(sets).keys(["registerNameServerPeriod=10000"])
-}
-
 #[test]
 fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     let mut cluster = Setup::sets("ab").users().start();
@@ -250,7 +245,7 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
 
 #[test]
 fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
-    let mut cluster = quickly_registering("ab").users().start();
+    let mut cluster = Setup::sets("ab").users().start();
     cluster.ok("topic create Orders");
     cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
     send_one(&cluster, "Orders", "broker-a");

@@ -188,14 +188,13 @@ impl FromStr for OnError {
 /// Names the brokers, because name servers forget one that has been away for long.
 async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
     let mut lagging = Vec::new();
-    for mut catalog in cx
+    for catalog in cx
         .topology()
         .await
         .map(|topology| topology.catalogs)
         .unwrap_or_default()
     {
         if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
-            catalog.proposer = master.clone();
             // The sets that were not reached get the change from the catalog.
             change
                 .missed
@@ -203,7 +202,7 @@ async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &st
             lagging.extend(
                 confirm(
                     cx,
-                    &catalog,
+                    &catalog.asking(master),
                     Subject::Kinds(&[Kind::Filter, Kind::Attachment]),
                 )
                 .await

@@ -161,17 +161,14 @@ impl TopicUpdate<'_> {
         let Self {
             name, attributes, ..
         } = *self;
-        let planned = self.planned_in_catalog(before)?;
+        let mut planned = self.planned_in_catalog(before)?;
         refuse_unlimited_time(attributes, before.copies.values())?;
         self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
             .await?;
-        let running = || {
-            planned
-                .iter()
-                .filter_map(|(set, topic)| Some((before.master_of(set)?, topic)))
-        };
         if let Some(model) = before.copies.values().next() {
-            let queues = running().map(|(addr, topic)| (addr.as_str(), writable_queues(topic)));
+            let queues = before
+                .by_master(&planned)
+                .map(|(addr, topic)| (addr.as_str(), writable_queues(topic)));
             warn_of_new_queues(cx, model, &queues.collect()).await;
         }
         let spreads =
@@ -181,12 +178,14 @@ impl TopicUpdate<'_> {
         let holders = before.masters_of(before.copies.keys());
         self.confirm_shorter_time(cx, &holders, holders.len() < before.copies.len())
             .await?;
-        let applied = before.place(cx, &planned, attributes).await?;
+        let applied = before.place(cx, &mut planned, attributes).await?;
         let attributes = match attributes {
             Some(_) => before.attributes_now(cx, name).await,
             None => None,
         };
-        let stored = running()
+        let replaces = target.broker.is_none() && applied.missing.is_empty();
+        let stored = before
+            .by_master(&planned)
             .filter(|(addr, _)| applied.brokers.contains(addr))
             .map(|(addr, topic)| StoredTopic {
                 addr: addr.clone(),
@@ -198,14 +197,8 @@ impl TopicUpdate<'_> {
             order: None,
             missing: applied.missing,
         };
-        done.change_order(
-            cx,
-            name,
-            step,
-            before.write_queues(&planned),
-            target.broker.is_none(),
-        )
-        .await;
+        done.change_order(cx, name, step, before.write_queues(&planned), replaces)
+            .await;
         Ok(done)
     }
 
@@ -396,7 +389,7 @@ impl TopicUpdated {
                 .await
                 .map(|change| self.order = Some(change))
                 .map_err(|error| format!("the order configuration is not set: {error}")),
-            Some(OrderStep::Remove) => remove_order(cx, name, &self.stored)
+            Some(OrderStep::Remove) => order_config::store(cx, name, None)
                 .await
                 .map_err(|error| format!("the order configuration is not removed: {error}")),
             Some(OrderStep::Report) => Err(format!(
@@ -420,15 +413,6 @@ async fn set_order(
     let merged = with_queues(&before, queues, OtherSets::Keep);
     order_config::store(cx, name, Some(if replaces { &value } else { &merged })).await?;
     Ok(OrderChange { value, replaces })
-}
-
-async fn remove_order(cx: &Context, name: &str, stored: &[StoredTopic]) -> Result<(), Error> {
-    order_config::store(cx, name, None).await?;
-    // A broker that has registered meanwhile has turned `order` on again.
-    for StoredTopic { addr, topic, .. } in stored {
-        cx.admin.create_topic(addr, topic).await?;
-    }
-    Ok(())
 }
 
 /// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.

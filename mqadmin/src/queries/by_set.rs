@@ -1,7 +1,6 @@
 //! The settings and attributes of one topic or group at each master, as keys and values.
 
 use minimq_client::Error;
-use minimq_protocol::body::FullTopic;
 
 use super::by_name::find;
 use super::settings::{Settings, of_group, of_topic};
@@ -45,17 +44,29 @@ impl Kind {
         name: &str,
     ) -> Result<Option<Settings>, Error> {
         let mut settings = match self {
-            Self::Topic => find(cx, addr, name).await?.map(|topic: FullTopic| {
-                let mut settings = of_topic(&topic);
-                settings.insert("order".to_owned(), topic.order.into());
-                settings
-            }),
+            Self::Topic => find(cx, addr, name).await?.as_ref().map(of_topic),
             Self::Group => find(cx, addr, name).await?.as_ref().map(of_group),
         };
         if let Some(settings) = &mut settings {
             settings.retain(|key, _| !HIDDEN.contains(&key.as_str()));
         }
         Ok(settings)
+    }
+
+    /// A broker learns whether a topic is ordered only at its next registration.
+    pub(crate) async fn settings_at_name_servers(
+        self,
+        cx: &Context,
+        name: &str,
+    ) -> Result<Settings, Error> {
+        Ok(match self {
+            Self::Topic => [(
+                "order".to_owned(),
+                cx.admin.order_config(name).await?.is_some().into(),
+            )]
+            .into(),
+            Self::Group => Settings::new(),
+        })
     }
 
     pub(crate) async fn settings(
@@ -68,6 +79,7 @@ impl Kind {
         let (done, missing) = cx
             .each(masters, |addr| self.settings_at(cx, addr, name))
             .await?;
+        let of_name_servers = self.settings_at_name_servers(cx, name).await?;
         let sets = done.into_iter().filter_map(|(addr, values)| {
             Some(SetSettings {
                 addr: addr.to_owned(),
@@ -76,7 +88,7 @@ impl Kind {
                     .find(|place| place.addr == addr)
                     .map_or(addr, |place| &place.broker)
                     .to_owned(),
-                values: values?,
+                values: values?.into_iter().chain(of_name_servers.clone()).collect(),
             })
         });
         Ok(SettingsBySet {

@@ -181,6 +181,7 @@ fn report(changes: &[&Change], state: &str) -> Report {
             .or_default()
             .push(change.place());
     }
+    places.values_mut().for_each(|sets| sets.sort_unstable());
     let mut report = Report::default();
     let mut json = Vec::new();
     for (&(subject, is_new, details), places) in &places {

@@ -31,10 +31,14 @@ const ROUTE_POLL: Duration = Duration::from_millis(20);
 pub(super) struct Sent<'c> {
     pub(super) done: Vec<&'c Change>,
     pub(super) failures: Vec<String>,
+    /// The master that has made the last change.
+    last_asked: &'c str,
 }
 
 /// One request, and the changes that it makes. With a catalog, those are the equal changes of several sets.
 struct Step<'c> {
+    /// The master that is asked. Empty for the name servers.
+    addr: &'c str,
     change: &'c Change,
     repeats: Vec<&'c Change>,
     /// The sets that get a topic's placement. Empty if the request names none.
@@ -44,6 +48,7 @@ struct Step<'c> {
 impl<'c> Step<'c> {
     fn new(change: &'c Change) -> Self {
         Self {
+            addr: change.master.as_ref().map_or("", |master| &master.addr),
             change,
             repeats: Vec::new(),
             sets: Vec::new(),
@@ -51,7 +56,7 @@ impl<'c> Step<'c> {
     }
 }
 
-/// By the address of the master that is asked.
+/// The steps of each master. Those of a catalog are together, under its proposer.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut indexes = BTreeMap::new();
@@ -86,6 +91,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
         steps[index]
             .sets
             .extend(placement.map(|_| master.broker.as_str()));
+        steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
     }
     by_master
 }
@@ -93,13 +99,16 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
 /// A master stops at its first failure, because later changes may depend on that one.
 pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
     let mut sent = Sent::default();
-    for (addr, steps) in steps_by_master(plan) {
-        sent.send_in_order(cx, addr, &steps).await;
+    for steps in steps_by_master(plan).values() {
+        sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.done.is_empty()) {
         // The next plan finds the entries that stay pending.
-        sent.failures
-            .extend(confirm(cx, catalog, Subject::Kinds(&[])).await.missing);
+        sent.failures.extend(
+            confirm(cx, &catalog.asking(sent.last_asked), Subject::Kinds(&[]))
+                .await
+                .missing,
+        );
     }
     let (of_sets, mut of_name_servers): (Vec<_>, Vec<_>) = plan
         .changes
@@ -112,7 +121,6 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
     });
     sent.send_in_order(
         cx,
-        "",
         &Vec::from_iter(of_name_servers.into_iter().map(Step::new)),
     )
     .await;
@@ -152,24 +160,25 @@ async fn wait_for_routes(cx: &Context, done: &[&Change]) {
 
 impl<'c> Sent<'c> {
     fn record(&mut self, step: &Step<'c>) {
+        self.last_asked = step.addr;
         self.done.push(step.change);
         self.done.extend(&step.repeats);
     }
 
-    async fn send_in_order(&mut self, cx: &Context, addr: &str, steps: &[Step<'c>]) {
+    async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
         let kinds = steps.chunk_by(|a, b| {
             discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
         });
         for batch in kinds.flat_map(|kind| kind.chunks(MAX_BATCH)) {
             if let Some(list) = as_list(batch)
-                && call(cx, addr, list).await.is_ok()
+                && call(cx, batch[0].addr, list).await.is_ok()
             {
                 batch.iter().for_each(|step| self.record(step));
                 continue;
             }
             // Single requests also show which entry of a list is refused.
             for step @ Step { change, .. } in batch {
-                if let Err(failure) = send_one(cx, addr, step).await {
+                if let Err(failure) = send_one(cx, step).await {
                     self.failures.push(format!(
                         "stopped at {} with {}: {}",
                         change.place(),
@@ -207,8 +216,8 @@ fn as_list(batch: &[Step<'_>]) -> Option<Command> {
     })
 }
 
-async fn send_one(cx: &Context, addr: &str, step: &Step<'_>) -> Result<(), Failure> {
-    let admin = &cx.admin;
+async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
+    let (admin, addr) = (&cx.admin, step.addr);
     match &step.change.request {
         Request::Topic(topic) if !step.sets.is_empty() => {
             let changes = topic.extras.attributes.as_ref().map(changes_text);

@@ -177,12 +177,8 @@ async fn present_settings(
     target: &Target,
 ) -> Result<Vec<Option<Settings>>, Failure> {
     if let Some(topic) = placed_topic(cx, kind, name, target).await? {
-        let is_ordered = cx.admin.order_config(name).await?.is_some();
-        let with_order = |copy| {
-            let mut settings = of_topic(copy);
-            settings.insert("order".to_owned(), is_ordered.into());
-            settings
-        };
+        let order = kind.settings_at_name_servers(cx, name).await?;
+        let with_order = |copy| of_topic(copy).into_iter().chain(order.clone()).collect();
         return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());
     }
     let masters = target.masters(cx).await?;

@@ -41,7 +41,7 @@ pub(crate) async fn change_setting(
 }
 
 /// Reads the catalog and makes the edits, unless this is a dry run. Starts again if another change comes first.
-pub(crate) async fn change(
+async fn change(
     cx: &Context,
     cluster: &str,
     mut edit: impl FnMut(&Content, &mut Edits) -> Result<(), Failure>,

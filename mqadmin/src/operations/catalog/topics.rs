@@ -75,6 +75,16 @@ impl PlacedTopic {
             .collect()
     }
 
+    /// Leaves out the sets that are down.
+    pub(crate) fn by_master<'p>(
+        &'p self,
+        planned: &'p Planned,
+    ) -> impl Iterator<Item = (&'p String, &'p TopicConfig)> {
+        planned
+            .iter()
+            .filter_map(|(set, topic)| Some((self.master_of(set)?, topic)))
+    }
+
     pub(crate) async fn attributes_now(&self, cx: &Context, name: &str) -> Option<Attributes> {
         Some(
             cx.admin
@@ -95,41 +105,69 @@ impl PlacedTopic {
             .collect()
     }
 
-    /// Sends one request for each distinct placement. Those that stay are not named, so that a concurrent change of them holds.
-    pub(crate) async fn place(
-        &self,
-        cx: &Context,
-        planned: &Planned,
-        attributes: Option<&str>,
-    ) -> Result<Applied, Failure> {
-        let Some(any) = planned.values().next() else {
-            return Err(no_active_set());
-        };
-        let mut requests = BTreeMap::new();
+    /// The sets of each request. Those whose placement stays are left out, so that a concurrent change of it holds.
+    fn requests<'p>(&self, planned: &'p Planned) -> Vec<Vec<&'p str>> {
+        let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {
-            let placement = Placement::of(topic);
-            if !self.has_entry
-                || self
-                    .copies
-                    .get(set)
-                    .is_none_or(|copy| Placement::of(copy) != placement)
-            {
+            let (old, new) = (
+                self.copies.get(set).map(|copy| Placement::of(copy)),
+                Placement::of(topic),
+            );
+            // Only a set itself can refuse to lose queues that have unread messages.
+            let asked_alone = old.is_some_and(|old| old.read > new.read).then_some(set);
+            if !self.has_entry || old != Some(new) {
                 requests
-                    .entry(placement)
-                    .or_insert((topic, Vec::new()))
-                    .1
+                    .entry((new, asked_alone))
+                    .or_default()
                     .push(set.as_str());
             }
         }
         if requests.is_empty() {
-            requests.insert(Placement::of(any), (any, Vec::new()));
+            return vec![Vec::new()];
         }
-        for (topic, sets) in requests.values() {
-            cx.admin
-                .place_topic(&self.catalog.proposer, topic, attributes, sets)
-                .await?;
+        requests.into_values().collect()
+    }
+
+    /// Takes the sets whose request is refused out of `planned`.
+    pub(crate) async fn place(
+        &self,
+        cx: &Context,
+        planned: &mut Planned,
+        attributes: Option<&str>,
+    ) -> Result<Applied, Failure> {
+        let wanted = planned.clone();
+        let any = wanted.values().next().ok_or_else(no_active_set)?;
+        let mut last_asked = None;
+        let mut failures = Vec::new();
+        for sets in self.requests(&wanted) {
+            let topic = sets.first().and_then(|set| wanted.get(*set)).unwrap_or(any);
+            let addr = match sets.is_empty() {
+                true => self
+                    .catalog
+                    .proposer_among(wanted.keys().map(String::as_str)),
+                false => self.catalog.proposer_among(sets.iter().copied()),
+            };
+            match cx.admin.place_topic(addr, topic, attributes, &sets).await {
+                Ok(()) => last_asked = Some(addr),
+                Err(error) => {
+                    planned.retain(|set, _| !sets.contains(&set.as_str()));
+                    failures.push(Failure::from(error));
+                }
+            }
         }
-        Ok(confirm(cx, &self.catalog, Subject::Topic(&any.topic_name)).await)
+        let Some(addr) = last_asked else {
+            return Err(failures.remove(0));
+        };
+        let mut applied = confirm(
+            cx,
+            &self.catalog.asking(addr),
+            Subject::Topic(&any.topic_name),
+        )
+        .await;
+        applied
+            .missing
+            .extend(failures.iter().map(Failure::describe));
+        Ok(applied)
     }
 }
 
