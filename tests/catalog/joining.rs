@@ -122,6 +122,24 @@ fn init_refuses_name_servers_that_cannot_keep_the_catalog() {
     }
 }
 
+#[test]
+fn init_names_what_a_set_cannot_apply() {
+    let cluster = Setup::sets("ab").start_without_catalog();
+    cluster.ok("topic create Orders");
+    cluster.ok("broker alter broker-b --set fileReservedTime=1000");
+    cluster.ok("topic alter Orders -b broker-b --set reserve.time=500");
+    assert_says(
+        &cluster.fails("cluster init --prefer broker-b", 4),
+        &["topic/Orders is pending at broker-a"],
+    );
+    assert_says(&cluster.ok("cluster status"), &["topic/Orders is pending"]);
+    assert_says(
+        &cluster.fails("topic alter Orders -b broker-b --set reserve.time=600", 4),
+        &["broker-a serves without it"],
+    );
+    cluster.ok("topic create Other");
+}
+
 /// A run of `cluster init` whose last request to the name server is held on its way.
 struct HeldInit {
     tool: Program,

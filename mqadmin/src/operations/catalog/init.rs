@@ -8,11 +8,11 @@ use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::join::{Candidate, values_of};
+use super::join::{Candidate, unchecked_broker, values_of};
 use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
 use crate::context::{Context, places};
 use crate::failure::Failure;
-use crate::queries::catalog::{client, read_if_any};
+use crate::queries::catalog::{client, read_if_any, set_statuses};
 use crate::queries::replication::absent_members;
 
 const FIRST_REVISION: i64 = 1;
@@ -91,6 +91,16 @@ impl Init<'_> {
         });
         for (set, outcome) in survey.sets.iter().zip(admitted.await) {
             done.record(set.name(), outcome);
+        }
+        for set in set_statuses(cx, self.cluster)
+            .await?
+            .iter()
+            .filter(|set| done.joined.contains(&set.name))
+        {
+            let pending = set.report.iter().flat_map(|report| &report.pending);
+            done.missing.extend(
+                pending.map(|(key, reason)| format!("{key} is pending at {}: {reason}", set.name)),
+            );
         }
         Ok(done)
     }
@@ -190,9 +200,7 @@ impl Init<'_> {
             .await
             .unwrap_or_default()
         {
-            cx.reach.warn(format!(
-                "{member} was not reached. It must run mini-MQ 0.1.4 or later when it returns"
-            ));
+            cx.reach.warn(unchecked_broker(&member));
         }
     }
 

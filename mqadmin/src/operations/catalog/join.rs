@@ -41,18 +41,28 @@ pub(super) fn values_of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Val
         .collect()
 }
 
+pub(super) fn unchecked_broker(who: &str) -> String {
+    format!("{who} was not reached. It must run mini-MQ 0.1.4 or later when it returns")
+}
+
 impl Candidate {
     /// `members` are the registered brokers of the set. `None` if none of them is a master.
     pub(crate) async fn read(cx: &Context, members: &[Place]) -> Result<Option<Self>, Failure> {
-        for Place { broker, addr, .. } in members {
+        for Place {
+            broker, id, addr, ..
+        } in members
+        {
             match cx.admin.catalog_standing(addr).await {
                 Err(error) if is_foreign(&error) => {
                     return Err(Failure::Refused(format!(
                         "{broker} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
-                answer => answer?,
-            };
+                Err(error) if error.code().is_none() && *id != 0 => cx
+                    .reach
+                    .warn(unchecked_broker(&format!("{broker} ({id}) at {addr}"))),
+                answer => drop(answer?),
+            }
         }
         let Some(master) = members.iter().find(|place| place.id == 0) else {
             return Ok(None);
