@@ -117,7 +117,13 @@ fn write_permission_is_taken_and_given_back() {
     let lab = Lab::start(&[], 2);
     lab.topic("Written", 1);
     let server = lab.name_server();
-    let text = lab.ok("wipeWritePerm -b broker-a");
+    lab.ok("updateTopic -b broker-a -t Closed -p 4");
+    let run = lab.line("wipeWritePerm -b broker-a");
+    assert!(
+        run.status == 0 && run.err.contains("warning: this does not last"),
+        "{run:?}"
+    );
+    let text = run.out;
     assert!(
         text.starts_with(&format!(
             "wipe write perm of broker[broker-a] in name server[{server}] OK, "
@@ -137,6 +143,7 @@ fn write_permission_is_taken_and_given_back() {
     let json = lab.json("addWritePerm -b broker-a");
     assert!(json[0]["topics"].as_i64().unwrap() > 0, "{json}");
     assert_eq!(perm("broker-a"), 6);
+    assert_eq!(lab.json("topicRoute -t Closed")["queueDatas"][0]["perm"], 4);
     let err = lab.fails("wipeWritePerm -b nobroker", 5);
     assert!(err.contains("known: broker-a, broker-b"), "{err}");
 }

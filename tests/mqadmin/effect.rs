@@ -122,7 +122,9 @@ fn changes_of_a_topic_do_what_their_options_say() {
     );
     lab.ok("topic alter T --set order=false");
     lab.fails("updateOrderConf -t T -m get", 5);
-    let wiped = lab.json(&format!("wipeWritePerm -b {}", lab.broker(0)));
+    let wiped = lab.line(&format!("wipeWritePerm -b {} --json", lab.broker(0)));
+    assert_eq!(wiped.status, 0, "{wiped:?}");
+    let wiped: serde_json::Value = serde_json::from_str(&wiped.out).unwrap();
     assert_ne!(wiped[0]["topics"], 0);
     lab.fails(&format!("wipeWritePerm -b {}", lab.name_server()), 5);
 }

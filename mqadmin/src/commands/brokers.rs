@@ -404,6 +404,11 @@ async fn permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
         // No topic was changed. Check whether the broker exists.
         cx.broker_addr(broker).await?;
     }
+    if !add {
+        cx.reach.warn(format!(
+        "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a name server restarts. `mqadmin broker drain {broker}` lasts"
+    ));
+    }
     let json: Vec<_> = done
         .iter()
         .map(|(server, topics)| json!({ "nameServer": server, "topics": topics }))

@@ -101,6 +101,8 @@ struct Model {
     clusters: BTreeMap<String, BTreeSet<String>>,
     brokers: BTreeMap<String, (String, BTreeMap<i64, String>)>,
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
+    /// By topic and broker.
+    registered_perms: BTreeMap<(String, String), i32>,
     live: BTreeMap<String, (i64, DataVersion, u64)>,
     filters: BTreeMap<String, Vec<String>>,
 }
@@ -169,6 +171,8 @@ impl Model {
                         let brokers = self.topics.entry(name.into()).or_default();
                         if is_new || !brokers.contains_key(*broker) {
                             brokers.insert((*broker).into(), queue);
+                            self.registered_perms
+                                .insert((name.into(), (*broker).into()), config.perm);
                         }
                     }
                 }
@@ -214,7 +218,7 @@ impl Model {
                 self.remove_where(|live| live.0 + 120_000 < now);
             }
             Event::Wipe(broker) => self.set_perm(broker, |perm| perm & !2),
-            Event::Add(broker) => self.set_perm(broker, |_| 6),
+            Event::Add(broker) => self.set_perm(broker, |perm| perm),
             Event::Delete(topic, cluster) => {
                 let none = BTreeSet::new();
                 let names = cluster.map(|cluster| self.clusters.get(cluster).unwrap_or(&none));
@@ -256,9 +260,9 @@ impl Model {
     }
 
     fn set_perm(&mut self, broker: &str, change: impl Fn(i32) -> i32) {
-        for brokers in self.topics.values_mut() {
+        for (topic, brokers) in &mut self.topics {
             if let Some(queue) = brokers.get_mut(broker) {
-                queue.perm = change(queue.perm);
+                queue.perm = change(self.registered_perms[&(topic.clone(), broker.into())]);
             }
         }
     }

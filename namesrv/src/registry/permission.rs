@@ -12,9 +12,10 @@ impl Registry {
         self.set_permissions(broker, false, |perm| perm & !perm::WRITE)
     }
 
-    /// Sets the permission of all queues at a broker name to read and write. Clears all other bits, as RocketMQ does.
+    /// Gives all queues at a broker name the permission that was registered. RocketMQ sets read and write instead, which
+    /// opens read-only topics and sets that are being drained.
     pub fn add_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
-        self.set_permissions(broker, true, |_| perm::READ | perm::WRITE)
+        self.set_permissions(broker, true, |perm| perm)
     }
 
     fn set_permissions(
@@ -27,7 +28,7 @@ impl Registry {
             |_, route| route.queue_of(broker).is_some(),
             |queue| {
                 let perm = if &**queue.broker.name() == broker {
-                    change(queue.perm)
+                    change(queue.registered_perm)
                 } else {
                     queue.perm
                 };

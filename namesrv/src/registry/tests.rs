@@ -213,17 +213,22 @@ fn a_removed_permission_stays_removed_until_a_changed_registration() {
     assert_eq!(queues(&registry, "TY"), [row("bx", 4, 4, 6)]);
 }
 
-/// Adding the permission sets exactly read and write. TBW102 loses its inherit bit, as in RocketMQ.
 #[test]
-fn adding_the_write_permission_drops_other_bits() {
+fn adding_the_write_permission_restores_what_the_broker_has_registered() {
     let mut registry = Registry::default();
-    let mut process = Process::new("b", "a", 0).topic("TBW102", 8, 8);
-    process.topics.values_mut().for_each(|topic| topic.perm = 7);
+    let topics = [("Closed", 4), ("Open", 6), ("TBW102", 7), ("WriteOnly", 2)];
+    let mut process = Process::new("b", "a", 0);
+    for (name, perm) in topics {
+        process = process.topic(name, 8, 8);
+        process.topics.get_mut(name).unwrap().perm = perm;
+    }
     process.registers(&mut registry);
     registry.wipe_write_permission("b");
     assert_eq!(queues(&registry, "TBW102"), [row("b", 8, 8, 5)]);
     registry.add_write_permission("b");
-    assert_eq!(queues(&registry, "TBW102"), [row("b", 8, 8, 6)]);
+    for (name, perm) in topics {
+        assert_eq!(queues(&registry, name), [row("b", 8, 8, perm)]);
+    }
 }
 
 /// A slave that registers before its master gets no master address. Topics of slaves are ignored.
