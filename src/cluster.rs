@@ -1,5 +1,6 @@
 //! A cluster that runs in this process, on its own threads.
 
+mod catalog;
 mod control;
 pub(crate) mod name_servers;
 mod roles;
@@ -93,7 +94,7 @@ pub enum ClusterError {
     /// A configuration key or value is invalid.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// A name server did not start.
+    /// A name server did not start, or the [catalog](ClusterBuilder::catalog) could not be set up.
     #[error("the name server does not start: {0}")]
     NameServer(#[from] minimq_namesrv::StartError),
     /// A broker did not start.
@@ -126,10 +127,11 @@ pub struct ClusterBuilder {
     name_servers: usize,
     filter_servers: usize,
     has_proxy: bool,
+    wants_catalog: bool,
     config_file: Option<PathBuf>,
     settings: Settings,
-    /// The start derives these from the keys of the brokers.
-    name_server_settings: Settings,
+    /// The start derives this from the keys of the brokers and from the data folder.
+    name_server_setup: name_servers::Setup,
 }
 
 impl ClusterBuilder {
@@ -178,6 +180,16 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the cluster a catalog, as `mqadmin cluster init` does: topics, groups, users, quotas and filters are then defined once
+    /// for all brokers. A [data folder](Self::data) keeps its catalog, even if a later start does not ask for one.
+    ///
+    /// With access control the brokers need an account of their own, and the name servers check access too.
+    #[must_use]
+    pub fn catalog(mut self) -> Self {
+        self.wants_catalog = true;
+        self
+    }
+
     /// Whether the name servers elect the masters.
     fn elects_masters(&self) -> bool {
         self.name_servers > 1 && self.replicas > 1
@@ -217,13 +229,17 @@ impl ClusterBuilder {
     /// # Errors
     /// If a setting is invalid, the data folder cannot be used, or a role does not start.
     pub async fn start(mut self) -> Result<Cluster, ClusterError> {
-        let security = self.security()?;
+        let mut security = self.security()?;
+        let folder = DataFolder::open(&self.data)?;
+        self.prepare_catalog(folder.path(), &mut security)?;
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
         self.settings.extend(security.tls);
-        self.name_server_settings = security.of_name_servers;
-        let folder = DataFolder::open(&self.data)?;
+        self.name_server_setup.settings = self
+            .settings_with(&security.of_name_servers)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
         let (told, tells) = oneshot::channel();
         let (orders, ordered) = mpsc::unbounded_channel();
         let path = folder.path().to_owned();
@@ -349,9 +365,10 @@ impl Cluster {
             name_servers: 1,
             filter_servers: filter_servers::USUAL.into(),
             has_proxy: cfg!(feature = "proxy"),
+            wants_catalog: false,
             config_file: None,
             settings: Vec::new(),
-            name_server_settings: Vec::new(),
+            name_server_setup: name_servers::Setup::default(),
         }
     }
 

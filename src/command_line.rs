@@ -69,6 +69,10 @@ struct Options {
     /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
     name_servers: u8,
+    /// Define topics, groups, users, quotas and filters once for all brokers, as after `mqadmin cluster init`. The data folder keeps its
+    /// catalog at later starts, and no longer works with 0.1.3.
+    #[arg(long)]
+    catalog: bool,
     /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a free one if
     /// that is in use; it serves this machine only.
     #[arg(long)]
@@ -229,6 +233,9 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         .replicas(usize::from(options.replicas))
         .name_servers(usize::from(options.name_servers))
         .filter_servers(usize::from(options.filter_servers));
+    if options.catalog {
+        builder = builder.catalog();
+    }
     if options.no_proxy {
         builder = builder.without_proxy();
     }

@@ -1,11 +1,13 @@
-//! Not for users: what our own tests need. It may change in any release.
+//! Not for users: what our own crates and tests need. It may change in any release.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
 
 pub use crate::catalog::LocalCatalogs;
+use crate::server::Embedding;
 use crate::{NameServer, NamesrvConfig, Running, StartError};
 
 /// As [`NameServer::start`], but elections count a broker as lost when it has been silent for this long.
@@ -17,5 +19,29 @@ pub fn start_with_silence(
     silence: Duration,
 ) -> Result<Running, StartError> {
     let silence_ms = i64::try_from(silence.as_millis()).unwrap_or(i64::MAX);
-    NameServer::start_with_silence(config, Box::new(|_, _| ()), silence_ms)
+    NameServer::start_embedded(
+        config,
+        Embedding {
+            silence_ms,
+            ..Embedding::default()
+        },
+    )
+}
+
+/// As [`NameServer::start`]. With `users`, the name server checks access by the users of a broker on this machine, and
+/// its own account counts as an admin.
+///
+/// # Errors
+/// [`StartError`].
+pub fn start_with_users(
+    config: Arc<Config<NamesrvConfig>>,
+    users: Option<UserSettings>,
+) -> Result<Running, StartError> {
+    NameServer::start_embedded(
+        config,
+        Embedding {
+            users,
+            ..Embedding::default()
+        },
+    )
 }

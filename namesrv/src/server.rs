@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use minimq_common::acl::internal::UserSettings;
 use minimq_common::acl::{AccessControl, AclFileError};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::clock::Clock;
@@ -63,13 +64,30 @@ pub struct Running {
     monitoring: Option<Monitoring>,
 }
 
+/// What a program can choose beside the keys.
+pub(crate) struct Embedding {
+    pub(crate) on_update: OnUpdate,
+    pub(crate) silence_ms: i64,
+    pub(crate) users: Option<UserSettings>,
+}
+
+impl Default for Embedding {
+    fn default() -> Self {
+        Self {
+            on_update: Box::new(|_, _| ()),
+            silence_ms: consensus::SILENCE_MS,
+            users: None,
+        }
+    }
+}
+
 impl NameServer {
     /// Reads the KV configuration, binds the port and accepts connections. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// [`StartError`].
     pub fn start(config: Arc<Config<NamesrvConfig>>) -> Result<Running, StartError> {
-        Self::start_with(config, Box::new(|_, _| ()))
+        Self::start_embedded(config, Embedding::default())
     }
 
     /// As [`start`](Self::start). `on_update` is called when a request has changed settings.
@@ -81,20 +99,36 @@ impl NameServer {
         config: Arc<Config<NamesrvConfig>>,
         on_update: OnUpdate,
     ) -> Result<Running, StartError> {
-        Self::start_with_silence(config, on_update, consensus::SILENCE_MS)
+        Self::start_embedded(
+            config,
+            Embedding {
+                on_update,
+                ..Embedding::default()
+            },
+        )
     }
 
-    pub(crate) fn start_with_silence(
+    pub(crate) fn start_embedded(
         config: Arc<Config<NamesrvConfig>>,
-        on_update: OnUpdate,
-        silence_ms: i64,
+        embedding: Embedding,
     ) -> Result<Running, StartError> {
+        let Embedding {
+            on_update,
+            silence_ms,
+            users,
+        } = embedding;
         let keys = config.to_arc();
         let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(keys.kv_config_path.clone(), most)?;
-        let access = if keys.acl_enable {
+        let has_broker_users = users.is_some();
+        let access = if keys.acl_enable || has_broker_users {
             let settings = crate::handler::access_settings(&keys);
-            Some(Arc::new(AccessControl::open(settings, Clock::system())?))
+            Some(Arc::new(AccessControl::open_kinds(
+                settings,
+                keys.acl_enable,
+                users,
+                Clock::system(),
+            )?))
         } else {
             None
         };
@@ -102,7 +136,14 @@ impl NameServer {
             Some((id, peers)) => {
                 let client = consensus::client(&keys);
                 let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
-                Some(Consensus::open(id, peers, &keys, client, silence_ms)?)
+                Some(Consensus::open(
+                    id,
+                    peers,
+                    &keys,
+                    client,
+                    silence_ms,
+                    access.is_some(),
+                )?)
             }
             None => None,
         };
@@ -112,6 +153,7 @@ impl NameServer {
             registry: Mutex::new(registry),
             kv,
             access,
+            has_broker_users,
             consensus,
             proxies: Mutex::default(),
             registered: DashMap::new(),
@@ -209,6 +251,7 @@ impl Running {
         }
         if let Some(access) = &self.state.access
             && access.is_empty()
+            && !self.state.has_broker_users
         {
             tracing::warn!(
                 "aclFile has no accounts: nobody can register a broker or change anything"

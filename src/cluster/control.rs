@@ -9,6 +9,7 @@ use minimq_namesrv::StartError::Consensus;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::catalog::wait_for_catch_up;
 use super::roles::{DRAIN, Roles};
 use super::slot::Slot;
 use super::{Cluster, ClusterBuilder, ClusterError, name_servers};
@@ -252,10 +253,10 @@ impl ClusterBuilder {
             return Ok(());
         };
         let addresses: Vec<_> = roles.name_servers.iter().map(Slot::address).collect();
-        let settings: Vec<_> = self.settings_with(&self.name_server_settings).collect();
         let begun = Instant::now();
         let running = loop {
-            match name_servers::start_one(at, &addresses, metrics, folder, &settings) {
+            match name_servers::start_one(at, &addresses, metrics, folder, &self.name_server_setup)
+            {
                 // The last tasks of the stopped name server may still have its log.
                 Err(ClusterError::NameServer(Consensus(LogError::InUse { .. })))
                     if begun.elapsed() < RELEASE =>
@@ -308,6 +309,7 @@ impl ClusterBuilder {
             let error = StartError::Listen(minimq_remoting::cannot_listen(&address, &in_use));
             return Err(self.does_not_start(at, error));
         }
+        wait_for_catch_up([&running]).await;
         roles.brokers[at].fill(running);
         Ok(())
     }

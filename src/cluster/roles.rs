@@ -10,6 +10,7 @@ use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
 
+use super::catalog::wait_for_catch_up;
 use super::security::{self, Settings};
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
@@ -177,9 +178,9 @@ fn is_master(running: &Running) -> bool {
 
 impl ClusterBuilder {
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
-        let settings: Vec<_> = self.settings_with(&self.name_server_settings).collect();
         let place = (self.host, self.ports);
-        let name_servers = name_servers::start(self.name_servers, place, folder, &settings)?;
+        let name_servers =
+            name_servers::start(self.name_servers, place, folder, &self.name_server_setup)?;
         let told = match self.host.is_unspecified() {
             true => own_ip(),
             false => self.host,
@@ -211,6 +212,15 @@ impl ClusterBuilder {
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
         roles.note_masters();
+        wait_for_catch_up(roles.running_brokers()).await;
+        if self.wants_catalog
+            && let Err(error) = self
+                .init_catalog(&roles.name_servers_at(roles.inside))
+                .await
+        {
+            let _ = roles.stop().await;
+            return Err(error);
+        }
         match self
             .has_proxy
             .then(|| self.start_proxy(folder, &roles, None))
@@ -361,7 +371,7 @@ impl ClusterBuilder {
 }
 
 /// `broker-a`, `broker-b`, …, then by number.
-fn broker_name(index: usize) -> String {
+pub(super) fn broker_name(index: usize) -> String {
     match u8::try_from(index) {
         Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),
         _ => format!("broker-{index}"),

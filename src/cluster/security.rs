@@ -3,6 +3,7 @@
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
 use minimq_client::Credentials;
+use minimq_common::acl::internal::{USERS_FILE, UserSettings};
 use minimq_common::acl::{AccessControl, AclSettings};
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Origin, Section};
@@ -43,6 +44,29 @@ impl Security {
             security.of_name_servers = accounts(&keys);
         }
         security
+    }
+
+    /// A catalog holds passwords, so its name servers must check access if the brokers do. Returns the users that they check.
+    pub(super) fn close_name_servers(
+        &mut self,
+        first_broker: &BrokerConfig,
+    ) -> Result<Option<UserSettings>, &'static str> {
+        let has_users = first_broker.users.authentication_enabled;
+        if has_users && self.account.is_some() {
+            self.of_name_servers = accounts(first_broker);
+        }
+        if self.warning().is_some() {
+            return Err(
+                "with access control, the brokers need an account of their own: name a Super user in \
+                 innerClientAuthenticationCredentials, or an admin account of aclFile in accessKey and secretKey",
+            );
+        }
+        Ok(has_users.then(|| UserSettings {
+            file: users_folder(first_broker).join(USERS_FILE),
+            cluster: first_broker.broker.broker_cluster_name.clone(),
+            authorizes: first_broker.users.authorization_enabled,
+            ..UserSettings::default()
+        }))
     }
 
     /// What access control leaves open, and how to close it.

@@ -99,7 +99,8 @@ struct Sent {
 pub(crate) async fn run() -> Result<bool, String> {
     let folder = tempfile::tempdir().map_err(text)?;
     let place = (Ipv4Addr::LOCALHOST.into(), Ports::Free);
-    let servers = name_servers::start(3, place, folder.path(), &[]).map_err(text)?;
+    let servers = name_servers::start(3, place, folder.path(), &name_servers::Setup::default())
+        .map_err(text)?;
     let addresses = servers.iter().map(|server| server.local_addr().to_string());
     let addresses = addresses.collect::<Vec<_>>().join(";");
     let brokers = (0..3).map(|id| Broker::start(&addresses, folder.path(), id));

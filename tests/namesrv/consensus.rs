@@ -35,7 +35,7 @@ pub(super) fn start(folder: TempDir, list: &str, id: u64, addr: &str) -> NameSer
     NameServer::start_in(folder, &sets, &["--listen", addr])
 }
 
-fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
+pub(super) fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
     let one = |(id, addr): (u64, &String)| start(tempfile::tempdir().unwrap(), list, id, addr);
     (0..).zip(addrs).map(one).collect()
 }
@@ -215,7 +215,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
 }
 
 /// Reports as broker 0 until that is the master.
-fn elect_first(servers: &[NameServer]) {
+pub(super) fn elect_first(servers: &[NameServer]) {
     WAIT.until("a master", || report(servers, 0, (0, 0), None).0 > 0);
 }
 

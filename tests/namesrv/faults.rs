@@ -24,6 +24,8 @@ const LIBRARY: &str = r#"
 int fdatasync(int file) {
     if (HAS("full")) { errno = ENOSPC; return -1; }
     if (HAS("slow")) usleep(900000);
+    if (HAS("sluggish")) usleep(200000);
+    while (HAS("stuck")) usleep(10000);
     return REAL(fdatasync)(file);
 }
 
@@ -39,7 +41,7 @@ int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints
 }
 "#;
 
-fn start_faulty(folder: TempDir, list: &str, id: u64, addr: &str) -> NameServer {
+pub(super) fn start_faulty(folder: TempDir, list: &str, id: u64, addr: &str) -> NameServer {
     let home = folder.path();
     std::fs::write(home.join("faults.c"), LIBRARY).unwrap();
     let mut cc = Process::new("cc");
@@ -83,12 +85,12 @@ fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
     servers
 }
 
-fn log_has(home: &Path, id: u64, text: &str) -> bool {
+pub(super) fn log_has(home: &Path, id: u64, text: &str) -> bool {
     let log = std::fs::read(home.join(format!("namesrv/controller/n{id}/log"))).unwrap();
     String::from_utf8_lossy(&log).contains(text)
 }
 
-fn begin(server: &NameServer, fault: &str) {
+pub(super) fn begin(server: &NameServer, fault: &str) {
     std::fs::write(server.folder.path().join(fault), "").unwrap();
 }
 

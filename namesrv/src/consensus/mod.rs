@@ -115,6 +115,7 @@ impl Consensus {
         keys: &NamesrvConfig,
         client: Client,
         silence_ms: i64,
+        checks_access: bool,
     ) -> Result<Arc<Self>, LogError> {
         if let Some(advice) = peers.advice() {
             tracing::warn!("{advice}");
@@ -144,7 +145,7 @@ impl Consensus {
             started: Instant::now(),
             turns: Arc::new(Semaphore::new(TURNS)),
             append_turns: Arc::new(Semaphore::new(TURNS)),
-            catalog_server: CatalogServer::new(keys.acl_enable),
+            catalog_server: CatalogServer::new(checks_access),
             confirmation: tokio::sync::Mutex::default(),
             stopped: CancellationToken::new(),
             led_at: Mutex::new(Instant::now()),

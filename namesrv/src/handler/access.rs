@@ -5,6 +5,7 @@
 use minimq_common::acl::internal::AuditedChange;
 use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
+use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::map::{self, Reason};
 use minimq_remoting::Connection;
@@ -73,22 +74,42 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     }
 }
 
-fn check(
-    access: &AccessControl,
-    request: &Command,
-    connection: &Connection,
-) -> Result<(), AclError> {
-    let checked = Request {
-        code: request.code,
-        fields: || request.ext.iter(),
-        body: &request.body,
-        peer: connection.peer().ip(),
-    };
-    let needs: [Need<'_>; 0] = [];
-    access.check(&checked, needs).map(drop)
-}
-
 impl State {
+    fn check(
+        &self,
+        access: &AccessControl,
+        request: &Command,
+        connection: &Connection,
+    ) -> Result<(), AclError> {
+        if self.is_from_own_program(request) {
+            return Ok(());
+        }
+        if self.has_broker_users {
+            // A user that the broker has just created or deleted counts at once.
+            access.poll();
+        }
+        let checked = Request {
+            code: request.code,
+            fields: || request.ext.iter(),
+            body: &request.body,
+            peer: connection.peer().ip(),
+        };
+        let needs: [Need<'_>; 0] = [];
+        access.check(&checked, needs).map(drop)
+    }
+
+    /// The servers of one program share an account, and need each other before a broker has written its users.
+    fn is_from_own_program(&self, request: &Command) -> bool {
+        let keys = self.config.get();
+        let (Some(name), Some(secret)) = (&keys.access_key, &keys.secret_key) else {
+            return false;
+        };
+        let field = |name| request.ext.get(name).unwrap_or_default();
+        self.has_broker_users
+            && field(ACCESS_KEY) == name
+            && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
+    }
+
     pub(super) fn check_access(
         &self,
         request: &Command,
@@ -103,7 +124,7 @@ impl State {
         if !CHANGING.contains(&request.code) {
             return Err(Refusal::not_supported(request.code));
         }
-        check(access, request, connection)
+        self.check(access, request, connection)
             .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
     }
 
@@ -116,9 +137,11 @@ impl State {
         let Some(access) = &self.access else {
             return Ok(());
         };
-        let cause = match check(access, request, connection) {
-            Ok(()) if access.is_signed_by_admin(request) => return Ok(()),
-            Ok(()) => "a white list is not enough".to_owned(),
+        let cause = match self.check(access, request, connection) {
+            Ok(()) if self.is_from_own_program(request) || access.is_signed_by_admin(request) => {
+                return Ok(());
+            }
+            Ok(()) => "no such account has signed the request".to_owned(),
             Err(error) => error.to_string(),
         };
         let remark = format!(

@@ -13,6 +13,7 @@ use minimq_protocol::header::{
 use minimq_remoting::Connection;
 
 use super::{Answered, Patience, Refusal, State, done, log, log_after};
+use crate::catalog;
 use crate::registry::{Registration, Unregistration};
 
 impl State {
@@ -57,6 +58,8 @@ impl State {
             filter_servers: body.filter_server_list.as_deref(),
             connection: connection.id(),
         };
+        let catalogs = self.clusters_with_catalog();
+        let has_catalog = catalogs.contains(header.cluster_name);
         let mut registry = self.registry(patience)?;
         let known = self
             .view
@@ -68,7 +71,7 @@ impl State {
             header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
         });
         let registered = registry
-            .register(&registration, self.now_ms())
+            .register_in_cluster(&registration, has_catalog, self.now_ms())
             .map_err(|refused| {
                 let (broker, addr) = (header.broker_name, header.broker_addr);
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
@@ -99,7 +102,7 @@ impl State {
         {
             answer.body = body;
         }
-        Ok(answer)
+        Ok(catalog::announce(answer, catalogs))
     }
 
     pub(super) fn unregister(

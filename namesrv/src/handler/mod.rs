@@ -11,6 +11,7 @@ mod configuration;
 mod kv;
 mod topics;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -58,6 +59,8 @@ pub(crate) struct State {
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
+    /// Whether `access` includes the users of a broker in the same program.
+    pub(crate) has_broker_users: bool,
     /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
@@ -227,24 +230,23 @@ impl State {
         Some(answer)
     }
 
-    fn announce_catalogs(&self, answer: Command) -> Command {
-        match &self.consensus {
-            Some(consensus) => catalog::announce(answer, consensus.clusters_with_catalog()),
-            None => answer,
-        }
+    fn clusters_with_catalog(&self) -> BTreeSet<String> {
+        self.consensus
+            .as_deref()
+            .map(Consensus::clusters_with_catalog)
+            .unwrap_or_default()
     }
 
     fn handle(&self, request: &Command, connection: &Connection, patience: Patience) -> Answered {
         match request.code {
             request::GET_ROUTEINFO_BY_TOPIC => Ok(done(request).with_body(self.route(request)?)),
-            request::REGISTER_BROKER => {
-                Ok(self.announce_catalogs(self.register(request, connection, patience)?))
-            }
+            request::REGISTER_BROKER => self.register(request, connection, patience),
             request::UNREGISTER_BROKER => self.unregister(request, connection, patience),
             request::QUERY_DATA_VERSION => self.query_data_version(request, patience),
-            request::GET_BROKER_CLUSTER_INFO => {
-                Ok(self.announce_catalogs(self.cluster_info(request)))
-            }
+            request::GET_BROKER_CLUSTER_INFO => Ok(catalog::announce(
+                self.cluster_info(request),
+                self.clusters_with_catalog(),
+            )),
             request::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_permission(request, patience),
             request::ADD_WRITE_PERM_OF_BROKER => self.add_write_permission(request, patience),
             request::DELETE_TOPIC_IN_NAMESRV => self.delete_topic(request, patience),

@@ -130,6 +130,16 @@ impl Registry {
         registration: &Registration<'_>,
         now_ms: i64,
     ) -> Result<Registered, Refused> {
+        self.register_in_cluster(registration, false, now_ms)
+    }
+
+    /// With a catalog, a set loses a topic without any tool telling the name servers. So its registrations also delete routes.
+    pub(crate) fn register_in_cluster(
+        &mut self,
+        registration: &Registration<'_>,
+        has_catalog: bool,
+        now_ms: i64,
+    ) -> Result<Registered, Refused> {
         let &Registration { addr, id, .. } = registration;
         let directory = self.view.directory();
         let known = directory.brokers.get(registration.broker).cloned();
@@ -192,7 +202,8 @@ impl Registry {
         self.publish(&broker, members);
         self.enter(registration.cluster, &broker);
         if id == MASTER_ID {
-            changes.extend(self.store_topics(&broker, registration, changed));
+            let mirrors_deletions = has_catalog || self.rules.mirror_deletions;
+            changes.extend(self.store_topics(&broker, registration, changed, mirrors_deletions));
         }
         let (ha_server_addr, master_addr) = answer.unzip();
         Ok(Registered {
@@ -337,6 +348,7 @@ impl Registry {
         broker: &Arc<Broker>,
         registration: &Registration<'_>,
         is_new: bool,
+        mirrors_deletions: bool,
     ) -> Option<Change> {
         let topics = registration.topics;
         let (mut created, mut changed) = (0, 0);
@@ -355,7 +367,7 @@ impl Registry {
                 names.push(topic.topic_name.clone());
             }
         }
-        let removed = if self.rules.mirror_deletions && is_new && !registration.is_part() {
+        let removed = if mirrors_deletions && is_new && !registration.is_part() {
             self.remove_others(broker, topics)
         } else {
             0

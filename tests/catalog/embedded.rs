@@ -1,0 +1,216 @@
+//! The option that gives `minimq` and `Cluster` a catalog.
+
+use std::path::Path;
+use std::process::Command as Process;
+
+use minimq::{Cluster, ClusterBuilder, Data, Role};
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::map::{Reason, Refusal};
+use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_remoting::{Credentials, RequestSigner};
+use minimq_testkit::Program;
+use serde_json::json;
+
+use super::fixture::{Account, BROKERS, OPERATOR};
+use crate::broker_process::Wire;
+use crate::mqadmin::support::{Lab, WAIT, finish, runtime, tool};
+
+fn in_folder(folder: &Path) -> ClusterBuilder {
+    Cluster::builder()
+        .filter_servers(0)
+        .without_proxy()
+        .data(Data::Folder(folder.join("data")))
+}
+
+fn start(builder: ClusterBuilder) -> Lab {
+    Lab {
+        cluster: runtime().block_on(builder.start()).unwrap(),
+    }
+}
+
+fn refusal(builder: ClusterBuilder) -> String {
+    runtime().block_on(builder.start()).unwrap_err().to_string()
+}
+
+/// The id of the catalog that a broker follows.
+#[track_caller]
+fn followed(broker: &str) -> String {
+    let answer = Wire::connect(broker)
+        .unwrap()
+        .call(&Command::request(request::GET_CATALOG_STANDING));
+    let report = StandingReport::from_json(&answer.body).unwrap();
+    assert!(
+        report.serves && report.standing == Standing::Member,
+        "{report:?}"
+    );
+    report.applied.unwrap().id
+}
+
+#[track_caller]
+fn ok_as(lab: &Lab, account: Account<'_>, line: &str) {
+    let mut command = tool();
+    command
+        .args(line.split(' '))
+        .args(["-n", lab.name_server()]);
+    let run = finish(
+        command
+            .env("MINIMQ_ACCESS_KEY", account.name)
+            .env("MINIMQ_SECRET_KEY", account.secret),
+    );
+    assert_eq!(run.status, 0, "{line}: {run:?}");
+}
+
+fn is_denied_the_catalog(lab: &Lab, account: Account<'_>) -> bool {
+    let mut read = Command::request(request::READ_CATALOG)
+        .with_ext("clusterName", "DefaultCluster")
+        .with_body("{}");
+    Credentials::new(account.name, account.secret).sign(&mut read);
+    let first = lab.name_server().split(';').next().unwrap();
+    Refusal::of_answer(&Wire::connect(first).unwrap().call(&read))
+        .is_some_and(|refusal| refusal.reason == Reason::Denied)
+}
+
+#[test]
+fn the_program_is_ready_with_a_catalog_that_has_the_applied_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "topics: {Applied: {queues: 1}}").unwrap();
+    let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
+    command
+        .args(["--memory", "--port", "0", "--catalog", "--apply"])
+        .arg(file.path());
+    let mut program = Program::spawn(command);
+    let mut address = |label| program.line(label).rsplit(' ').next().unwrap().to_owned();
+    followed(&address("  brokers "));
+    let read = Command::request(request::READ_CATALOG)
+        .with_ext("clusterName", "DefaultCluster")
+        .with_body("{}");
+    let answer = Wire::connect(&address("  name server "))
+        .unwrap()
+        .call(&read);
+    assert!(String::from_utf8_lossy(&answer.body).contains("Applied"));
+    program.stop();
+}
+
+#[test]
+fn an_existing_folder_gets_a_catalog_and_keeps_it_without_the_option() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = || in_folder(folder.path());
+    let lab = start(builder());
+    lab.topic("Orders", 1);
+    lab.send("Orders", "kept", "");
+    lab.ok("updateSubGroup -c DefaultCluster -g Billing");
+    assert!(!lab.cluster.data().join("namesrv/controller").exists());
+    drop(lab);
+
+    let id = followed(start(builder().catalog()).broker(0));
+    assert_eq!(followed(start(builder().catalog()).broker(0)), id);
+
+    let lab = start(builder().brokers(2));
+    assert!(
+        lab.cluster
+            .brokers()
+            .iter()
+            .all(|broker| followed(broker) == id)
+    );
+    let groups = Wire::connect(lab.broker(1))
+        .unwrap()
+        .call(&Command::request(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG));
+    assert!(String::from_utf8_lossy(&groups.body).contains("Billing"));
+    for role in [Role::NameServer(0), Role::Broker(0)] {
+        runtime().block_on(lab.cluster.restart_role(role)).unwrap();
+    }
+    assert_eq!(followed(lab.broker(0)), id);
+    lab.stored("Orders", 1);
+    drop(lab);
+
+    assert_eq!(
+        followed(start(builder().brokers(2).name_servers(3)).broker(0)),
+        id
+    );
+    assert!(refusal(builder()).contains("--name-servers 3"));
+}
+
+#[test]
+fn conflicting_settings_stop_the_start_and_the_advice_works() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = || in_folder(folder.path()).brokers(2);
+    let lab = start(builder());
+    lab.ok("updateSubGroup -b broker-a -g Billing -r 3");
+    assert_eq!(
+        lab.line("updateSubGroup -b broker-b -g Billing -r 5")
+            .status,
+        0
+    );
+    drop(lab);
+    let error = refusal(builder().catalog());
+    assert!(
+        error.contains("Billing") && error.contains("start without --catalog"),
+        "{error}"
+    );
+    let lab = start(builder());
+    lab.ok("cluster init --prefer broker-b");
+    followed(lab.broker(0));
+}
+
+#[test]
+fn with_users_only_super_users_reach_the_catalog() {
+    let folder = tempfile::tempdir().unwrap();
+    let first_user = json!({ "username": OPERATOR.name, "password": OPERATOR.secret });
+    let own = json!({ "accessKey": BROKERS.name, "secretKey": BROKERS.secret });
+    let builder = in_folder(folder.path())
+        .name_servers(3)
+        .set("authenticationEnabled", "true")
+        .set("authorizationEnabled", "true")
+        .set("initAuthenticationUser", &first_user.to_string());
+    assert!(refusal(builder.clone().catalog()).contains("innerClientAuthenticationCredentials"));
+    let builder = builder.set("innerClientAuthenticationCredentials", &own.to_string());
+    let application = Account {
+        name: "application",
+        secret: "secret-of-application",
+    };
+    ok_as(
+        &start(builder.clone().catalog()),
+        OPERATOR,
+        "user create application -p secret-of-application",
+    );
+
+    let lab = start(builder);
+    ok_as(&lab, OPERATOR, "cluster status");
+    assert!(!is_denied_the_catalog(&lab, OPERATOR));
+    assert!(is_denied_the_catalog(&lab, application));
+    assert!(is_denied_the_catalog(
+        &lab,
+        Account {
+            secret: "wrong",
+            ..BROKERS
+        }
+    ));
+    ok_as(&lab, BROKERS, "user delete operator");
+    WAIT.until("the end of the user's rights", || {
+        is_denied_the_catalog(&lab, OPERATOR)
+    });
+}
+
+#[test]
+fn with_accounts_the_brokers_must_sign_as_an_admin() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("plain_acl.yml");
+    let accounts = json!({ "accounts": [
+        { "accessKey": BROKERS.name, "secretKey": BROKERS.secret, "admin": true },
+        { "accessKey": OPERATOR.name, "secretKey": OPERATOR.secret },
+    ] });
+    std::fs::write(&file, accounts.to_string()).unwrap();
+    let signing_as = |account: Account<'_>| {
+        in_folder(folder.path())
+            .catalog()
+            .set("aclEnable", "true")
+            .set("aclFile", file.to_str().unwrap())
+            .set("accessKey", account.name)
+            .set("secretKey", account.secret)
+    };
+    assert!(refusal(signing_as(OPERATOR)).contains("an admin account of aclFile"));
+    let lab = start(signing_as(BROKERS));
+    ok_as(&lab, BROKERS, "topic create Orders");
+    assert!(is_denied_the_catalog(&lab, OPERATOR));
+}
