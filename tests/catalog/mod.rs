@@ -1,3 +1,6 @@
 //! Several broker sets that keep their settings in the name servers' catalog.
 
+mod filters;
 pub(crate) mod fixture;
+mod probes;
+mod users;

@@ -21,7 +21,7 @@ mod drift;
 mod effect;
 mod escaping;
 mod figures;
-mod filters;
+pub(crate) mod filters;
 mod finding;
 mod frictions;
 mod golden;

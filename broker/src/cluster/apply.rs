@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     pub(super) fn take_secrets(&self, content: &Content) {
-        self.note_outcome(&Kind::User.key(""), self.apply_secrets(content).err());
+        self.note_outcome(&Kind::User.key(""), self.apply_users(content).err());
     }
 
     /// An entry of a later release may hold a secret too.

@@ -149,8 +149,8 @@ impl Cluster {
         }
         for key in keys {
             let why = match Kind::split(key) {
-                Some((Kind::UserDeletions | Kind::Signers, _)) => None,
-                Some((Kind::User, _)) => self.why_pending(&Kind::User.key("")),
+                // `change_users` checks these, which need no journal.
+                Some((Kind::User | Kind::UserDeletions | Kind::Signers, _)) => None,
                 _ if !work.unapplied.contains(key) => None,
                 _ => self
                     .why_pending(key)
@@ -163,7 +163,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn not_applied(&self, why: &str) -> Refusal {
+    pub(super) fn not_applied(&self, why: &str) -> Refusal {
         Refusal::error(format!(
             "the catalog has the change, but {} has not applied it yet: {why}",
             self.identity.name

@@ -31,7 +31,14 @@ impl Cluster {
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
-            let work = async { tokio::join!(self.follow(), self.limit_wait(term)) };
+            let work = async {
+                tokio::join!(
+                    self.follow(),
+                    self.limit_wait(term),
+                    self.keep_users(),
+                    self.keep_modules()
+                )
+            };
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,

@@ -1,8 +1,8 @@
 //! Leads from each kind of entry to the code that applies it, and that renders the tables as such entries.
 
-use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::SetEntry;
-use minimq_protocol::internal::catalog::map::{Entry, Version};
+use minimq_protocol::internal::catalog::map::Entry;
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
@@ -44,7 +44,9 @@ impl Cluster {
             Kind::Mark => self.apply_mark(name, entry, batch),
             Kind::Topic => self.apply_topic(name, entry, batch),
             Kind::Group => self.apply_group(name, entry, batch),
-            Kind::AccountQuota | Kind::Filter | Kind::Attachment => Ok(()),
+            Kind::AccountQuota => self.apply_quota(name, entry, batch),
+            Kind::Filter => self.apply_filter(name, entry, batch),
+            Kind::Attachment => self.apply_attachment(name, entry, batch),
             Kind::DroppedMarks | Kind::User | Kind::UserDeletions | Kind::Signers => Ok(()),
         }
     }
@@ -54,17 +56,10 @@ impl Cluster {
         let mut own = Edits::default();
         self.render_topics(&mut own);
         self.render_groups(&mut own);
+        self.render_users(&mut own);
+        self.render_quotas(&mut own);
+        self.render_filters(&mut own);
         own
-    }
-
-    /// Applies the entries that stay out of the journal.
-    pub(super) fn apply_secrets(&self, _content: &Content) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// The version of the catalog that the users come from.
-    pub(super) fn users_version(&self) -> Option<Version> {
-        None
     }
 
     /// The state of a set decides which permissions it registers.

@@ -13,20 +13,25 @@
 //! | `join` | a set hands in its settings, and becomes a member |
 //! | `report` | what operators are told |
 //! | `kinds` | leads from each kind of entry to its module |
-//! | `topics`, `topic_changes`, `marks`, `groups` | the effects of these kinds, and their requests |
+//! | `topics`, `topic_changes`, `marks`, `groups`, `users`, `quotas`, `filters` | the effects of these kinds, and their requests |
+//! | `modules` | fetches the modules of filters from other sets |
 
 mod apply;
 mod change;
+mod filters;
 mod follow;
 mod groups;
 mod join;
 mod kinds;
 mod marks;
+mod modules;
 mod name_servers;
+mod quotas;
 mod report;
 mod standing;
 mod topic_changes;
 mod topics;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,6 +109,10 @@ pub(crate) struct View {
     /// Why entries are not fully applied, by key.
     pending: BTreeMap<String, String>,
     failure: Option<Failure>,
+    /// Why what this master has to tell about its users is not in the catalog.
+    unproposed_users: Option<String>,
+    /// Why this master lacks the module of a filter.
+    missing_module: Option<String>,
 }
 
 #[derive(Clone, PartialEq)]

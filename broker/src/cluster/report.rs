@@ -62,7 +62,11 @@ impl Cluster {
             .map(|(key, why)| format!("{key}: {why}"));
         Some(Progress {
             applied,
-            pending: reason.into_iter().chain(pending).collect(),
+            pending: reason
+                .into_iter()
+                .chain(pending)
+                .chain(view.missing_module.clone())
+                .collect(),
             set: self.identity.name.clone(),
         })
     }
@@ -133,7 +137,12 @@ impl Cluster {
 
     fn pending_warning(&self) -> Option<String> {
         let view = self.view.lock();
-        let (key, why) = view.pending.first_key_value()?;
+        let Some((key, why)) = view.pending.first_key_value() else {
+            return view
+                .missing_module
+                .clone()
+                .or_else(|| view.unproposed_users.clone());
+        };
         Some(match view.pending.len() {
             1 => format!("the catalog's entry {key} is pending: {why}"),
             count => format!("{count} entries of the catalog are pending, such as {key}: {why}"),

@@ -71,10 +71,7 @@ impl Cluster {
         if verdict.standing == Standing::Member {
             return self.obey(work, &content, !is_continued);
         }
-        let has_its_users = self.users_version().is_some_and(|users| {
-            users.id == content.version.id && users.revision <= content.version.revision
-        });
-        if verdict.standing == Standing::Outside && has_its_users {
+        if verdict.standing == Standing::Outside && self.may_take_users_outside(&content.version) {
             self.take_secrets(&content);
         }
         work.unapplied.clear();

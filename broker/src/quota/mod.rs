@@ -156,6 +156,16 @@ impl Quotas {
         all
     }
 
+    pub(crate) fn check_room_for(&self, account: &str) -> Result<(), Refusal> {
+        let table = &self.log.tables().account_quotas;
+        if !table.has_room_for(account, MOST_ACCOUNTS) {
+            return Err(Refusal::error(format!(
+                "{MOST_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
+            )));
+        }
+        Ok(())
+    }
+
     /// Changes the quotas of an account. The keys of `changes` have signs.
     pub(crate) fn change_account(
         &self,
@@ -166,11 +176,7 @@ impl Quotas {
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
         let attributes = table.changed(account, changes).map_err(Refusal::error)?;
-        if !table.has_room_for(account, MOST_ACCOUNTS) {
-            return Err(Refusal::error(format!(
-                "{MOST_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
-            )));
-        }
+        self.check_room_for(account)?;
         writer.write([Change::AccountQuota {
             account: account.to_owned(),
             attributes,

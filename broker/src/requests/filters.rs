@@ -6,40 +6,100 @@ use std::sync::Arc;
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{DeployedFilters, FilterAttachment};
+use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 
-use crate::base::Refusal;
+use crate::base::{Peer, Refusal, may_block};
+use crate::cluster::Sender;
+use crate::log::PendingChange;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, success};
+use super::context::{Handled, PendingResponse, RequestContext, success};
 use super::outgoing::HIDDEN_ATTACHMENTS;
 
-/// Code 31030.
-pub(super) fn deploy(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    let change = broker.filters.deploy(&request.header()?, &request.body)?;
-    Ok(PendingResponse::after(change, success(request)))
+/// Codes 31030 to 31033.
+pub(super) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
+    let rights = cx.rights.clone();
+    let needs_servers = matches!(
+        command.code,
+        request::DEPLOY_FILTER | request::ATTACH_FILTER
+    );
+    let work = move |broker: &Arc<Broker>, request: &Command| {
+        if !broker.cluster.governs() {
+            return Ok(PendingResponse::after(
+                change_in_set(broker, request)?,
+                success(request),
+            ));
+        }
+        let (broker, sender) = (broker.clone(), Sender::of(request, &rights));
+        Ok(PendingResponse::deferred(request, async move {
+            let change = change_in_catalog(&broker, &sender).await?;
+            Ok(PendingResponse::after(change, success(&sender.request)))
+        }))
+    };
+    if needs_servers {
+        cx.slow_with(Peer::FilterServers, command, work);
+    } else {
+        cx.slow(command, work);
+    }
 }
 
-/// Code 31031.
-pub(super) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    let FilterVersionRequest { name, version } = request.header()?;
-    let change = broker.filters.delete(name, version)?;
-    Ok(PendingResponse::after(change, success(request)))
+enum FilterChange<'a> {
+    Deploy(FilterVersionRequest<'a>),
+    Delete(FilterVersionRequest<'a>),
+    Attach(FilterAttachment),
+    Detach(DetachFilterRequest<'a>),
 }
 
-/// Code 31032.
-pub(super) fn attach(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    let attachment = FilterAttachment::from_json(&request.body)
-        .map_err(|error| Refusal::error(error.to_string()))?;
-    let change = broker.filters.attach(attachment)?;
-    Ok(PendingResponse::after(change, success(request)))
+impl<'a> FilterChange<'a> {
+    fn of(request: &'a Command) -> Result<Self, Refusal> {
+        Ok(match request.code {
+            request::DEPLOY_FILTER => Self::Deploy(request.header()?),
+            request::DELETE_FILTER => Self::Delete(request.header()?),
+            request::DETACH_FILTER => Self::Detach(request.header()?),
+            _ => Self::Attach(
+                FilterAttachment::from_json(&request.body)
+                    .map_err(|error| Refusal::error(error.to_string()))?,
+            ),
+        })
+    }
 }
 
-/// Code 31033.
-pub(super) fn detach(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    let DetachFilterRequest { group, topic } = request.header()?;
-    let change = broker.filters.detach(group, topic)?;
-    Ok(PendingResponse::after(change, success(request)))
+fn change_in_set(broker: &Broker, request: &Command) -> Result<PendingChange, Refusal> {
+    match FilterChange::of(request)? {
+        FilterChange::Deploy(header) => broker.filters.deploy(&header, &request.body),
+        FilterChange::Delete(header) => broker.filters.delete(header.name, header.version),
+        FilterChange::Attach(attachment) => broker.filters.attach(attachment),
+        FilterChange::Detach(header) => broker.filters.detach(header.group, header.topic),
+    }
+}
+
+async fn change_in_catalog(broker: &Broker, sender: &Sender) -> Result<PendingChange, Refusal> {
+    let cluster = &broker.cluster;
+    // These limit the threads that wait for filter servers.
+    let turns = broker.peer_turns.of(Peer::FilterServers);
+    match FilterChange::of(&sender.request)? {
+        FilterChange::Deploy(header) => {
+            let _turn = turns.acquire().await;
+            let module = &sender.request.body;
+            let version = may_block(|| broker.filters.version_of(&header, module));
+            cluster.deploy_filter(&version, module, sender).await
+        }
+        FilterChange::Delete(header) => {
+            cluster
+                .delete_filter(header.name, header.version, sender)
+                .await
+        }
+        FilterChange::Attach(attachment) => {
+            let _turn = turns.acquire().await;
+            cluster.attach_filter(attachment, sender).await
+        }
+        FilterChange::Detach(header) => {
+            cluster
+                .detach_filter(header.group, header.topic, sender)
+                .await
+        }
+    }
 }
 
 /// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
@@ -59,7 +119,9 @@ fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
 
 /// Code 31034.
 pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    let all = broker.deployed.to_body();
+    let mut all = broker.deployed.to_body();
+    // Tools number a new version by this list.
+    all.versions.extend(broker.cluster.missing_modules());
     let total = all.attached.len();
     let mut body = visible(all, rights);
     let mut answer = success(request);

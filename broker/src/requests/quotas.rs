@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
-use minimq_protocol::body::{QuotaList, attribute_changes};
+use minimq_protocol::body::{Attributes, QuotaList, attribute_changes};
 use minimq_protocol::header::UpdateAccountQuotaRequest;
 
 use crate::base::Refusal;
+use crate::cluster::Sender;
 use crate::quota::Owner;
 use crate::services::Broker;
 
@@ -17,6 +18,7 @@ use super::context::{Handled, PendingResponse, success};
 pub(crate) fn update_account(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     let header: UpdateAccountQuotaRequest<'_> = request.header()?;
     let changes = attribute_changes(header.attributes).map_err(Refusal::error)?;
@@ -25,15 +27,32 @@ pub(crate) fn update_account(
             "attributes names no change: give one such as +send.rate=1000 or -send.rate",
         ));
     }
-    // The quotas of a deleted account can still be removed.
-    if changes.keys().any(|key| key.starts_with('+')) {
-        check_account(broker, header.account)?;
+    if broker.cluster.governs() {
+        let account = header.account.to_owned();
+        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        return Ok(PendingResponse::deferred(request, async move {
+            let check = || {
+                sender
+                    .check_again()
+                    .and_then(|()| check_account(&broker, &account, &changes))
+            };
+            let change = broker
+                .cluster
+                .change_quota(&account, &changes, check)
+                .await?;
+            Ok(PendingResponse::after(change, success(&sender.request)))
+        }));
     }
+    check_account(broker, header.account, &changes)?;
     let change = broker.quotas.change_account(header.account, &changes)?;
     Ok(PendingResponse::after(change, success(request)))
 }
 
-fn check_account(broker: &Broker, account: &str) -> Result<(), Refusal> {
+fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
+    // The quotas of a deleted account can still be removed.
+    if !changes.keys().any(|key| key.starts_with('+')) {
+        return Ok(());
+    }
     let Some(control) = &broker.access else {
         return Err(Refusal::error(
             "access control is off, so no request has an account to which a quota could apply",

@@ -310,7 +310,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::AUTH_GET_ACL => cx.slow(command, users::get_acl),
         request::AUTH_LIST_ACL => cx.slow(command, users::list_acls),
         request::CHECK_ACCESS => cx.slow(command, users::check_access),
-        request::UPDATE_ACCOUNT_QUOTA => cx.slow(command, quotas::update_account),
+        request::UPDATE_ACCOUNT_QUOTA => cx.slow_as(command, quotas::update_account),
         request::GET_QUOTAS => cx.slow_as(command, quotas::list),
         request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
         request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
@@ -339,10 +339,10 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::ELECT_MASTER => replication::elect_master(cx, command),
         request::HAND_OVER => replication::hand_over(cx, command),
         request::REGISTER_FILTER_SERVER => filter_servers::register(cx, &command),
-        request::DEPLOY_FILTER => cx.slow_with(Peer::FilterServers, command, filters::deploy),
-        request::DELETE_FILTER => cx.slow(command, filters::delete),
-        request::ATTACH_FILTER => cx.slow_with(Peer::FilterServers, command, filters::attach),
-        request::DETACH_FILTER => cx.slow(command, filters::detach),
+        request::DEPLOY_FILTER
+        | request::DELETE_FILTER
+        | request::ATTACH_FILTER
+        | request::DETACH_FILTER => filters::change(cx, command),
         request::GET_DEPLOYED_FILTERS => cx.slow_as(command, filters::list),
         request::GET_FILTER_MODULE => cx.slow_as(command, filters::module),
         code => cx.reply(command.id(), Err(access::not_supported(code))),

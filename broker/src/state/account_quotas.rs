@@ -6,7 +6,7 @@ use minimq_protocol::body::Attributes;
 
 use crate::base::RwLock;
 
-use super::attributes::{SEND_BYTES, SEND_RATE, check_among};
+use super::attributes::{Attribute, SEND_BYTES, SEND_RATE, check_among};
 use super::change::Change;
 use super::group_attributes::{CONSUME_RATE, changed_for};
 
@@ -14,18 +14,19 @@ use super::group_attributes::{CONSUME_RATE, changed_for};
 #[derive(Debug, Default)]
 pub(crate) struct AccountQuotas(RwLock<BTreeMap<String, Attributes>>);
 
+const KNOWN: &[Attribute] = &[CONSUME_RATE, SEND_BYTES, SEND_RATE];
+
 fn check(key: &str, value: &str) -> Result<(), String> {
-    check_among(
-        &[CONSUME_RATE, SEND_BYTES, SEND_RATE],
-        "an account",
-        key,
-        value,
-    )
+    check_among(KNOWN, "an account", key, value)
 }
 
 impl AccountQuotas {
     pub(crate) fn limit(&self, account: &str, key: &str) -> Option<i64> {
         self.0.read().get(account)?.get(key)?.parse().ok()
+    }
+
+    pub(crate) fn of(&self, account: &str) -> Attributes {
+        self.0.read().get(account).cloned().unwrap_or_default()
     }
 
     pub(crate) fn accounts(&self) -> Vec<String> {
@@ -46,6 +47,20 @@ impl AccountQuotas {
     ) -> Result<Attributes, String> {
         let before = self.0.read().get(account).cloned();
         changed_for("account", check, before, changes).map(Option::unwrap_or_default)
+    }
+
+    /// These attributes after the changes. Removing a quota that is not set is no error, but removing a misspelt one is.
+    pub(crate) fn changed_repeatably(
+        mut attributes: Attributes,
+        changes: &Attributes,
+    ) -> Result<Attributes, String> {
+        for quota in KNOWN
+            .iter()
+            .filter(|quota| changes.contains_key(&format!("-{}", quota.key)))
+        {
+            attributes.entry(quota.key.to_owned()).or_default();
+        }
+        changed_for("account", check, Some(attributes), changes).map(Option::unwrap_or_default)
     }
 
     pub(super) fn set(&self, account: String, attributes: Attributes) {

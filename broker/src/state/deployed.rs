@@ -54,6 +54,11 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
+    /// Whether its group must wait, because the module has yet to come from another set, or its record is damaged.
+    pub(crate) fn lacks_module(&self) -> bool {
+        self.module.is_empty()
+    }
+
     /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.
     pub(crate) fn loading_at(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
         let mut all = self.loading.lock();
@@ -110,6 +115,9 @@ impl Deployed {
     }
 
     pub(crate) fn deploy(&self, version: FilterVersion) {
+        let mut waiting = self.all_attached();
+        waiting
+            .retain(|attached| attached.lacks_module() && attached.attachment.hash == version.hash);
         self.change(|content| {
             let module = std::mem::take(&mut content.parts).into_boxed_slice();
             // A part is missing if its record is damaged. The journal reports that.
@@ -118,6 +126,9 @@ impl Deployed {
                 content.versions.insert(key, (version, module.into()));
             }
         });
+        for attached in waiting {
+            self.attach(attached.attachment.clone());
+        }
     }
 
     pub(crate) fn delete(&self, name: String, version: i32) {
@@ -125,14 +136,13 @@ impl Deployed {
     }
 
     pub(crate) fn attach(&self, attachment: FilterAttachment) {
-        // Without its module the group gets nothing, since no filter server takes an empty one.
-        let found = self.version(&attachment.name, attachment.version);
+        let module = self.module(&attachment.hash).unwrap_or_default();
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         let attached = Arc::new(Attached {
             on_error: OnError::parse(&attachment.on_error),
             attachment,
-            module: found.map(|(_, module)| module).unwrap_or_default(),
+            module,
             figures: Mutex::default(),
             read_per_kept: AtomicUsize::new(1),
             ignores_bodies: AtomicBool::new(false),
@@ -191,6 +201,16 @@ impl Deployed {
             .versions
             .get(&(name.to_owned(), version))
             .cloned()
+    }
+
+    /// The module of any version with this hash.
+    pub(crate) fn module(&self, hash: &str) -> Option<Bytes> {
+        let content = self.content.read();
+        let (_, module) = content
+            .versions
+            .values()
+            .find(|(version, _)| version.hash == hash)?;
+        Some(module.clone())
     }
 
     pub(crate) fn versions(&self) -> Vec<FilterVersion> {

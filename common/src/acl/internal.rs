@@ -1,6 +1,7 @@
 //! Not for users: the parts of access control that our own crates share. They may change in any release.
 
 pub use super::audit::AuditedChange;
+pub use super::catalog::CatalogUsers;
 pub use super::check::{Caller, Denied};
 pub use super::first_users::{ConfiguredUsers, provide_users};
 pub use super::level::{Level, is_topic_of_group};

@@ -14,6 +14,7 @@
 
 mod address;
 mod audit;
+mod catalog;
 mod check;
 mod entry;
 mod explain;

@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::body::{AclInfo, UserInfo};
-use minimq_protocol::json::{self, BodyError, Flavour, Limits, ToJson, Value, Writer};
+use minimq_protocol::internal::catalog::map::Version;
+use minimq_protocol::json::{self, BodyError, Flavour, FromValue, Limits, ToJson, Value, Writer};
 
+use super::file::Secret;
 use super::files::{AclFileError, Poll, Stamp};
-use super::users::{UserError, Users};
+use super::users::{Origin, UserError, Users};
 use super::{AccessControl, audit};
 use crate::atomic_file::write_private_with_backup;
 use crate::user_text;
@@ -90,6 +92,9 @@ impl UserFile {
             Ok(mut users) => {
                 // A generated file may lack these names.
                 users.migrated.extend(self.users.migrated.iter().cloned());
+                if users.origin.is_none() {
+                    users.origin = self.users.origin.clone().map(Origin::of_unknown_age);
+                }
                 if let Some(unstored) = &mut self.unstored {
                     let before = std::mem::replace(&mut unstored.in_file, Arc::new(users.clone()));
                     users.reapply(&before, &self.users);
@@ -176,7 +181,7 @@ impl UserFile {
             .as_ref()
             .map_or(&self.users, |unstored| &unstored.in_file);
         let is_in_file = self.fault.is_none() && users.by_name == in_file.by_name;
-        if is_in_file && self.unstored.is_none() && users.migrated == in_file.migrated {
+        if is_in_file && self.unstored.is_none() && *users == **in_file {
             return Ok(());
         }
         let content = json::encode_pretty(&Content(users), Flavour::Fastjson);
@@ -184,7 +189,7 @@ impl UserFile {
             Ok(()) => self.stamp = Stamp::of(&self.path).ok(),
             // A read-only file with the right users is usable.
             Err(error) if is_in_file => {
-                tracing::warn!("cannot note which users were created at a start: {error}");
+                tracing::warn!("cannot note where the users come from: {error}");
             }
             Err(error) => return Err(error.into()),
         }
@@ -200,7 +205,7 @@ pub fn why_unstored(control: &AccessControl) -> Option<String> {
     control.unstored.lock().clone()
 }
 
-/// Stores a master's users and puts them in force, whatever their size, and even if the file is damaged.
+/// Stores the users of a master or a catalog, and puts them in force, whatever their size, and even if the file is damaged.
 ///
 /// # Errors
 /// The file cannot be written. No user is added then, but the others are changed or deleted, since that may withdraw a right.
@@ -213,13 +218,17 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
         users.by_name.retain(|name, _| before.contains(name));
+        if let Some(origin) = users.origin.take() {
+            users.set_origin(origin.version);
+        }
         if users.by_name != before.by_name {
             file.keep_unstored(users, cause.clone());
         }
     }
-    if file.users.by_name != before.by_name {
+    if file.users.by_name != before.by_name || file.users.origin != before.origin {
+        let source = file.users.origin.as_ref().map_or("master", |_| "catalog");
         control.put_in_force(&stored);
-        audit::own_change("take the users and policies of the master");
+        audit::own_change(&format!("take the users and policies of the {source}"));
     }
     control.update_health(&stored);
     Ok(written?)
@@ -241,6 +250,7 @@ impl Users {
         let acls: Vec<AclInfo> = members.field(&["acls"], Vec::new)?;
         Ok(Self {
             migrated: members.field(&["migrated"], Default::default)?,
+            origin: members.field(&["catalog"], || None)?,
             ..Self::from_lists(&users, &acls)?
         })
     }
@@ -251,6 +261,13 @@ impl Users {
         users.iter().try_for_each(|user| all.create(user, true))?;
         acls.iter().try_for_each(|acl| all.merge_acl(acl))?;
         Ok(all)
+    }
+
+    pub(super) fn set_origin(&mut self, version: Version) {
+        self.origin = Some(Origin {
+            version,
+            digest: Secret(self.digest()),
+        });
     }
 
     /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
@@ -285,9 +302,35 @@ impl ToJson for Content<'_> {
     fn write(&self, writer: &mut Writer) {
         let mut object = writer.object();
         object.field("acls", &self.0.acls("", ""));
+        object.field("catalog", &self.0.origin);
         object.field("migrated", &self.0.migrated);
         object.field("users", &self.0.list("", true));
         object.end();
+    }
+}
+
+impl Origin {
+    /// For a file that has replaced one with this origin, and names none. It counts as edited, and its passwords as old.
+    fn of_unknown_age(mut self) -> Self {
+        self.version.revision = 0;
+        self
+    }
+}
+
+impl ToJson for Origin {
+    fn write(&self, writer: &mut Writer) {
+        let mut object = writer.object();
+        object.field("digest", &self.digest.0);
+        object.field("id", &self.version.id);
+        object.field("revision", &self.version.revision);
+        object.end();
+    }
+}
+
+impl FromValue for Origin {
+    fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
+        let digest = Secret(value.members()?.field(&["digest"], String::new)?);
+        Ok(Version::from_value(value)?.map(|version| Self { version, digest }))
     }
 }
 
@@ -307,7 +350,8 @@ fn read(path: &Path) -> Result<Users, AclFileError> {
 /// A misspelt or misplaced `sourceIps` or `userStatus` would let in more than was meant. `parent` is the member that has this value.
 fn check_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
     let known: &[&str] = match parent {
-        "" => &["users", "acls", "migrated"],
+        "" => &["users", "acls", "migrated", "catalog"],
+        "catalog" => &["id", "revision", "digest"],
         "users" => &["username", "password", "userType", "userStatus"],
         "acls" => &["subject", "policies"],
         "policies" => &["policyType", "entries"],

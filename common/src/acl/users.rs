@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::map::Version;
 
 use super::entry::{Decision, Entry, Pattern, name_of, one_of};
 use super::file::Secret;
@@ -71,6 +72,15 @@ pub struct Users {
     pub(super) by_name: BTreeMap<String, User>,
     /// The users that a start has provided, from keys or from `plain_acl.yml`. If such a user is deleted, the next start does not bring it back.
     pub(super) migrated: BTreeSet<String>,
+    pub(super) origin: Option<Origin>,
+}
+
+/// The state of a cluster's catalog from which users were taken.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Origin {
+    pub(super) version: Version,
+    /// [`Users::digest`] at that time. It tells an edit of the file from a change that the file has missed.
+    pub(super) digest: Secret,
 }
 
 impl Users {
@@ -309,7 +319,7 @@ impl User {
         info
     }
 
-    fn acl(&self, name: &str, resource_filter: &str) -> Option<AclInfo> {
+    pub(super) fn acl(&self, name: &str, resource_filter: &str) -> Option<AclInfo> {
         let mut acl = AclInfo::default();
         acl.subject = format!("User:{name}");
         for (kind, policy) in self.policies.both() {

@@ -23,6 +23,10 @@ const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reading ahead for a filter stops at this many messages.
 const MAX_READ_AHEAD: usize = 1024;
 
+/// How long a request waits for a module, or for this broker to catch up with its catalog.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+const READY_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Why a message is not evaluated.
 #[derive(Clone)]
 pub(crate) enum NoVerdict {
@@ -182,6 +186,11 @@ impl Filters {
         let FilterAttachment { group, topic, .. } = &attached.attachment;
         let refusal = |why: &str| refusal_of(&attached.attachment, why);
         let now_ms = || self.clock.now_ms();
+        if let Some(why) = self.why_not_ready(attached) {
+            let is_ready =
+                tokio::time::timeout(READY_TIMEOUT, self.until_ready(group, topic)).await;
+            return is_ready.map_err(|_| NoVerdict::NoServer(refusal(why)));
+        }
         let answer = self.runner.evaluate(attached, messages, max_kept).await;
         let now = self.deployed.attached(group, topic);
         if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
@@ -253,6 +262,27 @@ impl Filters {
         Ok(())
     }
 
+    fn why_not_ready(&self, attached: &Attached) -> Option<&'static str> {
+        if !self.log.catch_up.is_current() {
+            return Some(
+                "it may be outdated, so the group waits until this broker has caught up with the catalog. See `mqadmin cluster status`",
+            );
+        }
+        attached.lacks_module().then_some(
+            "this broker lacks its module. Start a set that has it, or deploy the same file again",
+        )
+    }
+
+    async fn until_ready(&self, group: &str, topic: &str) {
+        while self
+            .deployed
+            .attached(group, topic)
+            .is_some_and(|attached| self.why_not_ready(&attached).is_some())
+        {
+            tokio::time::sleep(READY_INTERVAL).await;
+        }
+    }
+
     /// Makes a message a dead letter. That is durable before the group passes the message.
     async fn dead_letter(
         &self,
@@ -274,10 +304,13 @@ impl Filters {
         change.wait(&self.log).await
     }
 
-    /// The refusal for a group that has a filter for this topic, if no filter server is registered.
+    /// The refusal for a group that has a filter for this topic, if that filter cannot run.
     pub(crate) fn outage(&self, group: &str, topic: &str) -> Option<Refusal> {
         let attached = self.deployed.attached(group, topic)?;
-        (!self.runner.is_available()).then(|| refusal_of(&attached.attachment, NO_SERVER))
+        let why = self
+            .why_not_ready(&attached)
+            .or_else(|| (!self.runner.is_available()).then_some(NO_SERVER))?;
+        Some(refusal_of(&attached.attachment, why))
     }
 
     /// Says so if a group gets nothing for want of a filter or a filter server.

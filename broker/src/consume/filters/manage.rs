@@ -53,8 +53,12 @@ impl Filters {
         self.deployed.version(name, version).ok_or_else(missing)
     }
 
-    /// Whether the broker has this version already. Refuses one that it cannot take.
     fn is_stored(&self, new: &FilterVersion) -> Result<bool, Refusal> {
+        Self::is_among(new, &self.deployed.versions())
+    }
+
+    /// Whether `all` have this version already. Refuses one that cannot be added to them.
+    pub(crate) fn is_among(new: &FilterVersion, all: &[FilterVersion]) -> Result<bool, Refusal> {
         let FilterVersion {
             name,
             version,
@@ -72,11 +76,13 @@ impl Filters {
         refuse_if(!(1..=LARGEST_MODULE).contains(size), || {
             format!("a module has 1 to {LARGEST_MODULE} bytes, not {size}")
         })?;
-        if let Some((known, _)) = self.deployed.version(name, *version) {
+        if let Some(known) = all
+            .iter()
+            .find(|known| known.name == *name && known.version == *version)
+        {
             refuse_if(known.hash != new.hash, || other_module(name, *version))?;
             return Ok(true);
         }
-        let all = self.deployed.versions();
         let bytes = all.iter().map(|one| one.size).sum::<i64>() + size;
         refuse_if(all.len() >= MOST_VERSIONS || bytes > ALL_MODULES, || {
             format!(
@@ -87,49 +93,70 @@ impl Filters {
         Ok(false)
     }
 
-    /// A repeated request changes nothing.
-    pub(crate) fn deploy(
+    pub(crate) fn version_of(
         &self,
         header: &FilterVersionRequest<'_>,
-        module: &Bytes,
-    ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
-
+        module: &[u8],
+    ) -> FilterVersion {
         let mut version = FilterVersion::default();
         version.name = header.name.to_owned();
         version.version = header.version;
         version.hash = format!("{:x}", Sha256::digest(module));
         version.size = module.len() as i64;
         version.deployed_timestamp = self.clock.now_ms();
+        version
+    }
+
+    /// A repeated request changes nothing.
+    pub(crate) fn deploy(
+        &self,
+        header: &FilterVersionRequest<'_>,
+        module: &Bytes,
+    ) -> Result<PendingChange, Refusal> {
+        let version = self.version_of(header, module);
         drop(self.log.writer()?);
         if !self.is_stored(&version)? {
             self.runner.load_everywhere(None, module)?;
-            // The journal may use the room that a full disk keeps for commits, and a module must not take it.
-            let gate = self.store.log_store().gate();
-            if let Some((minimq_store::Shut::DiskFull, why)) = gate.shut() {
-                return Err(Refusal::unavailable(RefusalKind::DiskFull, why));
-            }
         }
+        self.store_if(version, module, |version| Ok(!self.is_stored(version)?))
+    }
+
+    /// The journal may use the room that a full disk keeps for commits, and a module must not take it.
+    pub(crate) fn check_disk(&self) -> Result<(), Refusal> {
+        match self.store.log_store().gate().shut() {
+            Some((minimq_store::Shut::DiskFull, why)) => {
+                Err(Refusal::unavailable(RefusalKind::DiskFull, why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores a module. `is_wanted` is asked while the tables cannot change.
+    pub(crate) fn store_if(
+        &self,
+        version: FilterVersion,
+        module: &Bytes,
+        is_wanted: impl FnOnce(&FilterVersion) -> Result<bool, Refusal>,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
-        if !self.is_stored(&version)? {
+        if is_wanted(&version)? {
+            self.check_disk()?;
             writer.write(module_changes(
-                version,
+                version.clone(),
                 module.clone(),
                 writer.longest_part(),
             ))?;
             tracing::info!(
-                name = header.name,
-                version = header.version,
+                name = version.name,
+                version = version.version,
                 "filter deployed"
             );
         }
         Ok(durability.until(writer.end()))
     }
 
-    pub(crate) fn delete(&self, name: &str, version: i32) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
-
-        let mut writer = self.log.writer()?;
+    pub(crate) fn check_unused(&self, name: &str, version: i32) -> Result<(), Refusal> {
         for one in self.deployed.all_attached() {
             let FilterAttachment { group, topic, .. } = &one.attachment;
             refuse_if(
@@ -141,13 +168,23 @@ impl Filters {
                 },
             )?;
         }
+        Ok(())
+    }
+
+    pub(crate) fn delete(&self, name: &str, version: i32) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+        let mut writer = self.log.writer()?;
+        self.check_unused(name, version)?;
         let is_there = self.deployed.version(name, version).is_some();
         writer.write(is_there.then(|| Change::FilterDeleted(name.to_owned(), version)))?;
         Ok(durability.until(writer.end()))
     }
 
     /// The version that an attachment names. Refuses an attachment that is wrong.
-    fn checked(&self, attachment: &FilterAttachment) -> Result<(FilterVersion, Bytes), Refusal> {
+    pub(crate) fn checked(
+        &self,
+        attachment: &FilterAttachment,
+    ) -> Result<(FilterVersion, Bytes), Refusal> {
         let FilterAttachment {
             group,
             topic,
@@ -203,6 +240,22 @@ impl Filters {
     }
 
     /// The filter servers compile and start the filter first, so that the switch does not hold up the group.
+    pub(crate) fn preload(
+        &self,
+        attachment: &FilterAttachment,
+        module: &Bytes,
+    ) -> Result<(), Refusal> {
+        // A broker without the topic keeps the attachment for the day on which it gets the topic, or a retry.
+        if !self.runner.load_everywhere(Some(attachment), module)?
+            && self.topics.get(&attachment.topic).is_some()
+        {
+            return Err(Refusal::error(format!(
+                "the group would get nothing: {NO_SERVER}"
+            )));
+        }
+        Ok(())
+    }
+
     pub(crate) fn attach(
         &self,
         mut attachment: FilterAttachment,
@@ -213,14 +266,7 @@ impl Filters {
         attachment.hash = version.hash;
         attachment.id = fastrand::i64(1..1 << 53);
         attachment.attached_timestamp = self.clock.now_ms();
-        // A broker without the topic keeps the attachment for the day on which it gets the topic, or a retry.
-        if !self.runner.load_everywhere(Some(&attachment), &module)?
-            && self.topics.get(&attachment.topic).is_some()
-        {
-            return Err(Refusal::error(format!(
-                "the group would get nothing: {NO_SERVER}"
-            )));
-        }
+        self.preload(&attachment, &module)?;
         let mut writer = self.log.writer()?;
         self.checked(&attachment)?;
         let filter = attachment.filter();

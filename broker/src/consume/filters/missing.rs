@@ -34,6 +34,12 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
+    /// A catalog says what holds for all groups.
+    pub(crate) fn forget_all(&self) {
+        self.change(BySet::clear);
+        self.hiding_sets.write().clear();
+    }
+
     /// An operator has said what holds for this group and topic.
     pub(super) fn forget(&self, group: &str, topic: &str) {
         self.change(|by_set| {

@@ -29,7 +29,40 @@ pub(super) struct LastChange {
     time: Duration,
 }
 
+impl LastChange {
+    fn is_repeated_by(&self, request: Option<RequestHash>, in_force: &Arc<Users>) -> bool {
+        Some(self.request) == request
+            && self.result.ptr_eq(&Arc::downgrade(in_force))
+            && boot_time() < self.time + REPEAT_WINDOW
+    }
+}
+
 impl SetUsers {
+    /// Whether this request has just made the users in force.
+    pub(crate) fn is_repeat(&self, request: Option<RequestHash>) -> bool {
+        let in_force = self.in_force();
+        self.last_change
+            .lock()
+            .as_ref()
+            .is_some_and(|last| last.is_repeated_by(request, &in_force))
+    }
+
+    /// To be called before the change is in force, since from then on the signature of a repeat may be refused.
+    pub(crate) fn begin_change(&self, request: Option<RequestHash>) {
+        self.last_request
+            .store(request.map_or(0, |hash| hash.0), Ordering::Release);
+    }
+
+    /// To be called once it is in force.
+    pub(crate) fn end_change(&self, request: Option<RequestHash>) {
+        let result = Arc::downgrade(&self.in_force());
+        *self.last_change.lock() = request.map(|request| LastChange {
+            request,
+            result,
+            time: boot_time(),
+        });
+    }
+
     /// Whether this request has made the last change in the set. It takes no lock.
     pub(crate) fn was_changed_by(&self, request: RequestHash) -> bool {
         self.last_request.load(Ordering::Acquire) == request.0
@@ -87,22 +120,15 @@ impl Replication {
         if let Some(reason) = set.why_lost() {
             return Err(Refusal::error(reason));
         }
-        let mut state = set.state.lock();
+        let _state = set.state.lock();
         set.control.poll();
         let before = set.in_force();
-        let is_repeat = state.last_change.as_ref().is_some_and(|last| {
-            Some(last.request) == request
-                && last.result.ptr_eq(&Arc::downgrade(&before))
-                && boot_time() < last.time + REPEAT_WINDOW
-        });
-        if is_repeat {
+        if set.is_repeat(request) {
             return Ok(());
         }
         let mut after = Users::clone(&before);
         edit(&mut after)?;
-        // Before the change is in force, since from then on the signature of a repeat may be refused.
-        set.last_request
-            .store(request.map_or(0, |hash| hash.0), Ordering::Release);
+        set.begin_change(request);
         set.control.change_users(|users| {
             if *users != *before {
                 return Err("users.json was edited at the same moment: try again"
@@ -112,11 +138,7 @@ impl Replication {
             *users = after;
             Ok(())
         })?;
-        state.last_change = request.map(|request| LastChange {
-            request,
-            result: Arc::downgrade(&set.in_force()),
-            time: boot_time(),
-        });
+        set.end_change(request);
         Ok(())
     }
 

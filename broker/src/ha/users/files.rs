@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use minimq_common::acl::internal::Users;
 use minimq_common::atomic_file::write_private_with_backup;
 
 /// A number follows.
@@ -55,8 +56,8 @@ impl Files {
         *current = Some(new);
     }
 
-    /// Copies the file of users, unless an equal copy exists.
-    pub(super) fn keep_aside(&self) -> io::Result<()> {
+    /// Copies the file of users before `taken` replace them, unless an equal copy exists.
+    pub(super) fn keep_aside(&self, taken: &Users) -> io::Result<()> {
         let content = match fs::read(&self.users) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read?,
@@ -67,7 +68,7 @@ impl Files {
                 write_private_with_backup(&path, &content).map_err(io::Error::other)?;
             }
             if fs::read(&path)? == content {
-                tracing::warn!("{}", kept_text(&path));
+                tracing::warn!("{}", kept_text(&path, taken));
                 break;
             }
         }
@@ -92,9 +93,10 @@ impl Files {
     }
 }
 
-pub(super) fn kept_text(path: &Path) -> String {
+pub(super) fn kept_text(path: &Path, taken: &Users) -> String {
+    let source = taken.catalog_version().map_or("master", |_| "catalog");
     format!(
-        "this broker had other users or policies than its master, and has taken the master's. Its own are kept in {}: repeat the \
+        "this broker had other users or policies than its {source}, and has taken the {source}'s. Its own are kept in {}: repeat the \
          changes that you still want, and delete that file",
         path.display()
     )

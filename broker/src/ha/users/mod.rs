@@ -12,12 +12,14 @@
 //! | module | what |
 //! |---|---|
 //! | `change` | rule 1, and repeated requests |
+//! | `catalog` | a master takes the users of its cluster's catalog |
 //! | `send` | rule 2 |
 //! | `receive` | rule 3 |
 //! | `files` | the revision, and files that are kept aside |
 //! | `election` | whether a member has the users to become master |
 //! | `folder_lock` | a slave has its file to itself |
 
+mod catalog;
 mod change;
 mod election;
 mod files;
@@ -32,7 +34,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::acl::internal::{Users, why_unstored};
 use tokio::sync::watch;
 
-use crate::base::Mutex;
+use crate::base::{Mutex, rank};
 use crate::config::BrokerConfig;
 use crate::log::Log;
 
@@ -52,11 +54,12 @@ pub(crate) struct SetUsers {
     log: Arc<Log>,
     files: Files,
     /// Held while the users are changed or replaced, which waits for the disk.
-    state: Mutex<State>,
+    state: Mutex<State, { rank::TABLE }>,
     /// The accounts of the connected slaves.
     slave_accounts: Mutex<Vec<Weak<SlaveAccount>>>,
     /// The [`RequestHash`] of the last change in the set.
     last_request: AtomicI64,
+    last_change: Mutex<Option<LastChange>>,
     /// The revision that this broker has last taken from a master.
     received: watch::Sender<i64>,
     /// The file was gone at the start, and no master has sent another.
@@ -70,7 +73,8 @@ pub(crate) struct SetUsers {
 struct State {
     /// `None`: this store has never shared its users.
     revision: Option<Revision>,
-    last_change: Option<LastChange>,
+    /// The users in force when they were last found equal to those of the cluster's catalog.
+    taken: Weak<Users>,
 }
 
 impl SetUsers {
@@ -87,7 +91,7 @@ impl SetUsers {
         };
         let state = State {
             revision: files.read_revision(),
-            last_change: None,
+            taken: Weak::new(),
         };
         let users = Self {
             control,
@@ -97,6 +101,7 @@ impl SetUsers {
             state: Mutex::new(state),
             slave_accounts: Mutex::default(),
             last_request: AtomicI64::new(0),
+            last_change: Mutex::default(),
             received: watch::Sender::new(0),
             set_had_master: AtomicBool::new(false),
             was_lost: keys.has_lost_users().into(),
@@ -107,7 +112,7 @@ impl SetUsers {
         Some(Arc::new(users))
     }
 
-    fn in_force(&self) -> Arc<Users> {
+    pub(crate) fn in_force(&self) -> Arc<Users> {
         self.control.users().unwrap_or_default()
     }
 
@@ -169,7 +174,7 @@ impl Replication {
             .files
             .kept()
             .first()
-            .map(|path| files::kept_text(path))
+            .map(|path| files::kept_text(path, &users.in_force()))
     }
 
     /// The account that signs this broker's requests, if this broker itself would admit a slave with it.

@@ -197,20 +197,29 @@ fn items_in<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
 
 impl SetUsers {
     /// Replaces the users by the master's. The file is kept aside if it may have something that the master never had.
-    fn adopt(&self, theirs: Users, number: i64, is_new_member: bool) -> Result<(), UserError> {
+    fn adopt(&self, mut theirs: Users, number: i64, is_new_member: bool) -> Result<(), UserError> {
         let mut state = self.state.lock();
         self.control.poll();
         let own = self.in_force();
         let own_digest = own.digest();
+        let is_of_same_catalog = theirs
+            .catalog_version()
+            .is_some_and(|version| own.revision_in(&version.id).is_some() && !own.are_edited());
+        let revision = |users: &Users| Some(users.catalog_version()?.revision);
+        // A master that has not caught up must not bring back a deleted user. Its operator can still withdraw a right by an edit.
+        if is_of_same_catalog && revision(&own) > revision(&theirs) && !theirs.are_edited() {
+            theirs = Users::clone(&own);
+        }
         let digest = theirs.digest();
         let is_only_behind = match &state.revision {
+            _ if is_of_same_catalog => true,
             Some(last) => last.digest == own_digest && last.number < number,
             None => is_new_member && own.are_all_provided(),
         };
         let is_damaged = self.control.trouble().is_some();
         if is_damaged || own_digest != digest && !is_only_behind {
             self.files
-                .keep_aside()
+                .keep_aside(&theirs)
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
         replace_users(&self.control, theirs).inspect_err(|_| {

@@ -57,8 +57,12 @@ impl AttachmentCheck {
         }
     }
 
-    /// Returns whether all sets that the name servers know are settled.
+    /// Returns whether all sets that the name servers know are settled. A member of a catalog asks none.
     pub(crate) async fn compare(&mut self) -> bool {
+        if self.filters.log.tables().catalog.version().is_some() {
+            self.filters.missing.forget_all();
+            return true;
+        }
         let sets = self.unsettled_sets().await;
         let calls = sets
             .values()

@@ -46,6 +46,18 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
     }
     cx.slow(command, move |broker, request| {
         let mut answer = success(request);
+        if broker.cluster.governs() {
+            let (broker, own) = (broker.clone(), request.clone());
+            return Ok(PendingResponse::deferred(request, async move {
+                let change = ClientChange {
+                    broker: &broker,
+                    request: &own,
+                    address,
+                };
+                let pending = change.make_in_catalog(&mut answer).await?;
+                Ok(PendingResponse::after(pending, answer))
+            }));
+        }
         let pending = ClientChange {
             broker,
             request,
@@ -76,6 +88,22 @@ pub(crate) fn change_for_slave(
     // Anybody else could name an address that is not the client's.
     if !control(broker)?.is_signed_by_admin(envelope) {
         return Err(UserError::from("only a Super user may forward a change".to_owned()).into());
+    }
+    if broker.cluster.governs() {
+        let (broker, users, request) = (broker.clone(), users.clone(), request.clone());
+        return Ok(PendingResponse::deferred(envelope, async move {
+            let change = ClientChange {
+                broker: &broker,
+                request: &request,
+                address,
+            };
+            let pending = change.make_in_catalog(&mut answer).await?;
+            answer.ext.push(
+                REVISION,
+                &may_block(|| users.snapshot()).revision.to_string(),
+            );
+            Ok(PendingResponse::after(pending, answer))
+        }));
     }
     let pending = ClientChange {
         broker,
@@ -127,6 +155,42 @@ impl ClientChange<'_> {
         self.broker
             .replication
             .change_users(hash, |users| self.apply(&edit, users, answer))
+    }
+
+    async fn make_in_catalog(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
+        let Broker {
+            replication,
+            cluster,
+            log,
+            ..
+        } = self.broker;
+        let own = replication
+            .users
+            .as_ref()
+            .ok_or_else(UserError::switched_off)?;
+        let hash = hash_of(self.request);
+        // The name servers have the change. The wait is only for connected slaves to obey it.
+        let durability = log.begin_change().allow_without_slave();
+        let changed = cluster.change_users(|users, member_accounts| {
+            // Any other repeat is carried out, since another set may have undone the first request.
+            if own.is_repeat(hash)
+                && access::check(self.broker, self.address, self.request).is_err()
+            {
+                return Ok(false);
+            }
+            let edit = Edit {
+                allows_repeat: true,
+                member_accounts,
+                ..self.edit()?
+            };
+            self.apply(&edit, users, answer)?;
+            own.begin_change(hash);
+            Ok(true)
+        });
+        if changed.await? {
+            own.end_change(hash);
+        }
+        Ok(durability.until(log.end()))
     }
 
     fn edit(&self) -> Result<Edit<'_>, UserError> {

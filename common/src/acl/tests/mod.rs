@@ -13,6 +13,7 @@ use tempfile::{TempDir, tempdir};
 use super::*;
 
 mod addresses;
+mod catalog;
 mod checks;
 mod commands;
 mod files;

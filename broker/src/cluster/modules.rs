@@ -1,0 +1,180 @@
+//! A master fetches the modules of the catalog's filters from any broker that has them, and checks them by their hash.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use minimq_protocol::Command;
+use minimq_protocol::body::FilterVersion;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::FilterVersionRequest;
+use minimq_protocol::internal::catalog::content::Content;
+use minimq_protocol::internal::catalog::filters::FilterEntry;
+use minimq_protocol::internal::catalog::setting::Kind;
+use sha2::{Digest, Sha256};
+
+use crate::base::{Refusal, Target, may_block, name_servers_of};
+
+use super::Cluster;
+
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// If a broker has not answered after this time, the next one is asked too.
+const HEDGE_DELAY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The versions of all filters in a catalog.
+pub(super) fn versions_in(catalog: &Content) -> Vec<FilterVersion> {
+    let entries = catalog.of_kind(Kind::Filter);
+    entries
+        .filter_map(|entry| {
+            entry
+                .decode::<FilterEntry>()
+                .ok()?
+                .into_version(entry.name())
+        })
+        .collect()
+}
+
+impl Cluster {
+    pub(super) fn lacks_module(&self, version: &FilterVersion) -> bool {
+        let own = self
+            .filters
+            .deployed
+            .version(&version.name, version.version);
+        own.is_none_or(|(own, _)| own.hash != version.hash)
+    }
+
+    /// The versions in the catalog whose modules this master lacks.
+    pub(crate) fn missing_modules(&self) -> Vec<FilterVersion> {
+        let mut versions = self
+            .latest()
+            .map(|catalog| versions_in(&catalog))
+            .unwrap_or_default();
+        versions.retain(|version| self.lacks_module(version));
+        versions
+    }
+
+    pub(super) async fn keep_modules(&self) {
+        let mut rounds = self.watch_rounds();
+        loop {
+            let trouble = self.fetch_modules(self.missing_modules()).await.err();
+            let has_failed = trouble.is_some();
+            self.view.lock().missing_module = trouble.map(|refusal| refusal.remark.into_owned());
+            tokio::select! {
+                biased;
+                _ = rounds.changed() => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if has_failed => {}
+            }
+        }
+    }
+
+    /// Stores as many of them as it can, first those that a group waits for. Returns the first failure.
+    pub(super) async fn fetch_modules(
+        &self,
+        mut versions: Vec<FilterVersion>,
+    ) -> Result<(), Refusal> {
+        if versions.is_empty() {
+            return Ok(());
+        }
+        let attached = self.filters.deployed.all_attached();
+        versions.sort_by_cached_key(|version| {
+            !attached
+                .iter()
+                .any(|attached| attached.attachment.hash == version.hash)
+        });
+        let brokers = self.other_brokers().await;
+        let mut outcome = Ok(());
+        for version in versions {
+            let name = FilterEntry::name(&version.name, version.version);
+            let stored = self.fetch_module(&name, version, &brokers).await;
+            outcome = outcome.and(stored.map_err(|cause| {
+                Refusal::error(format!("this set lacks the module of the filter {name}, so groups that use it get nothing here: {}", cause.remark))
+            }));
+        }
+        outcome
+    }
+
+    async fn fetch_module(
+        &self,
+        name: &str,
+        mut version: FilterVersion,
+        brokers: &BTreeSet<String>,
+    ) -> Result<(), Refusal> {
+        may_block(|| self.log.writer().map(drop))?;
+        self.filters.check_disk()?;
+        let module = match self.filters.deployed.module(&version.hash) {
+            Some(module) => module,
+            None => self.download(&version, brokers).await?,
+        };
+        version.deployed_timestamp = self.clock.now_ms();
+        // The version may have been deleted during the download.
+        let is_wanted = |version: &FilterVersion| {
+            let entry = self.log.tables().catalog.get::<FilterEntry>(name);
+            Ok(entry.is_some_and(|entry| entry.hash == version.hash) && self.lacks_module(version))
+        };
+        may_block(|| self.filters.store_if(version, &module, is_wanted)).map(drop)
+    }
+
+    /// The addresses of the cluster's masters and slaves.
+    async fn other_brokers(&self) -> BTreeSet<String> {
+        let config = self.config.to_arc();
+        let servers = name_servers_of(&config);
+        let calls = servers.iter().map(|server| {
+            self.peers
+                .broker_sets(Target::new(server, NAME_SERVER_TIMEOUT))
+        });
+        let sets = join_all(calls).await.into_iter().flatten().flatten();
+        sets.filter(|(_, set)| set.cluster.as_ref() == Some(&config.broker.broker_cluster_name))
+            .flat_map(|(_, set)| set.broker_addrs.into_values())
+            .filter(|address| *address != self.identity.address)
+            .collect()
+    }
+
+    async fn download(
+        &self,
+        version: &FilterVersion,
+        brokers: &BTreeSet<String>,
+    ) -> Result<Bytes, Refusal> {
+        let header = FilterVersionRequest {
+            name: &version.name,
+            version: version.version,
+        };
+        let request = Command::request_with(request::GET_FILTER_MODULE, &header);
+        let mut unasked = brokers.iter();
+        let mut calls = FuturesUnordered::new();
+        let mut cause =
+            "no running broker has it. Start a set that has, or deploy the same file again"
+                .to_owned();
+        loop {
+            if let Some(broker) = unasked.next() {
+                calls.push(
+                    self.peers
+                        .request(Target::new(broker, FETCH_TIMEOUT), request.clone()),
+                );
+            }
+            let answer = match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+                Ok(None) => return Err(Refusal::error(cause)),
+                Ok(Some(Ok(answer))) => answer,
+                Ok(Some(Err(_))) | Err(_) => continue,
+            };
+            match answer.code {
+                response::SUCCESS
+                    if format!("{:x}", Sha256::digest(&answer.body)) == version.hash =>
+                {
+                    return Ok(answer.body);
+                }
+                response::NO_PERMISSION | response::SYSTEM_ERROR => {
+                    cause = format!(
+                        "this broker must sign as a Super user or an admin account of the others, one of which says: {}",
+                        answer.remark()
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The quotas of accounts in the catalog. Those of topics and groups are among their attributes.
+
+use minimq_protocol::body::Attributes;
+use minimq_protocol::internal::catalog::accounts::QuotaEntry;
+use minimq_protocol::internal::catalog::content::Edits;
+use minimq_protocol::internal::catalog::map::Entry;
+use minimq_protocol::internal::catalog::setting::Kind;
+
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::{AccountQuotas, Change};
+
+use super::Cluster;
+use super::apply::Batch;
+
+impl Cluster {
+    pub(super) fn apply_quota(
+        &self,
+        account: &str,
+        entry: Option<&Entry>,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), Refusal> {
+        let QuotaEntry { attributes, .. } =
+            entry.map(Entry::decode).transpose()?.unwrap_or_default();
+        if attributes != self.log.tables().account_quotas.of(account) {
+            batch.push(Change::AccountQuota {
+                account: account.to_owned(),
+                attributes,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn render_quotas(&self, own: &mut Edits) {
+        let table = &self.log.tables().account_quotas;
+        for account in table.accounts() {
+            own.set(
+                &account,
+                &QuotaEntry {
+                    attributes: table.of(&account),
+                    ..QuotaEntry::default()
+                },
+            );
+        }
+    }
+
+    /// The keys of `changes` have signs. `check` is called when this broker has caught up, and so knows all users.
+    pub(crate) async fn change_quota(
+        &self,
+        account: &str,
+        changes: &Attributes,
+        check: impl Fn() -> Result<(), Refusal> + Sync,
+    ) -> Result<PendingChange, Refusal> {
+        let changed = self.change_journalled(|catalog, edits| {
+            check()?;
+            let mut quota: QuotaEntry = catalog.get(account)?.unwrap_or_default();
+            quota.attributes = AccountQuotas::changed_repeatably(quota.attributes, changes)
+                .map_err(Refusal::error)?;
+            if quota == QuotaEntry::default() {
+                edits.remove(Kind::AccountQuota, account);
+            } else {
+                self.quotas.check_room_for(account)?;
+                edits.set(account, &quota);
+            }
+            Ok(())
+        });
+        let ((), change) = changed.await?;
+        Ok(change)
+    }
+}

@@ -1,0 +1,202 @@
+//! Turns the entries of a cluster's catalog into users, and changes of users into its edits.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::body::AclInfo;
+use minimq_protocol::internal::catalog::accounts::{UserDeletions, UserEntry};
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::map::{
+    Entry, MAX_COMMAND_BYTES, Opaque, Version, entry_bytes,
+};
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+
+use super::file::Secret;
+use super::users::{User, UserError, Users};
+
+/// A grant may fill an entry up to this size, which leaves room to disable the user or to add a Deny entry.
+const MAX_GRANTED_BYTES: usize = MAX_COMMAND_BYTES - (4 << 10);
+
+/// The users of a catalog.
+pub struct CatalogUsers {
+    /// All of them. One whose entry is unreadable is disabled, and can only be deleted.
+    pub users: Users,
+    /// Cause and remedy if there is such an entry.
+    pub trouble: Option<String>,
+}
+
+impl CatalogUsers {
+    /// The revision of the last change of users. `None`: the catalog has never had a user.
+    pub fn last_change(catalog: &Content) -> Option<i64> {
+        let entries = catalog
+            .of_kind(Kind::User)
+            .chain(catalog.of_kind(Kind::UserDeletions));
+        entries.map(|entry| entry.revision).max()
+    }
+
+    /// Reads them.
+    pub fn of(catalog: &Content) -> Self {
+        let mut users = Users::default();
+        let mut trouble = None;
+        for entry in catalog.of_kind(Kind::User) {
+            let user = User::of(entry).unwrap_or_else(|| {
+                trouble = Some(unreadable(entry.name()));
+                User::locked_out(entry)
+            });
+            users.by_name.insert(entry.name().to_owned(), user);
+        }
+        users.set_origin(catalog.version.clone());
+        Self { users, trouble }
+    }
+}
+
+fn unreadable(name: &str) -> String {
+    format!(
+        "this release cannot read the user {name} in the catalog, and refuses that user: upgrade this broker, or delete the user"
+    )
+}
+
+impl User {
+    fn of(entry: &Entry) -> Option<Self> {
+        let value: UserEntry = entry
+            .decode()
+            .ok()
+            .filter(|value: &UserEntry| !value.password.0.is_empty())?;
+        let user = Self {
+            password: Secret(value.password.0),
+            is_super: value.is_super,
+            is_enabled: !value.is_disabled,
+            policies: Default::default(),
+        };
+        let mut alone = Users {
+            by_name: BTreeMap::from([(entry.name().to_owned(), user)]),
+            ..Users::default()
+        };
+        if !value.policies.is_empty() {
+            let mut acl = AclInfo::default();
+            acl.subject = format!("User:{}", entry.name());
+            acl.policies = value.policies;
+            alone.merge_acl(&acl).ok()?;
+        }
+        alone.by_name.into_values().next()
+    }
+
+    fn locked_out(entry: &Entry) -> Self {
+        let hash = SigningKey::new("").prove(entry.value.0.as_bytes());
+        Self {
+            password: Secret(format!("{hash:x?}")),
+            is_super: false,
+            is_enabled: false,
+            policies: Default::default(),
+        }
+    }
+
+    fn to_entry(&self, name: &str) -> UserEntry {
+        UserEntry {
+            is_disabled: !self.is_enabled,
+            is_super: self.is_super,
+            password: Opaque(self.password.0.clone()),
+            policies: self.acl(name, "").unwrap_or_default().policies,
+            ..UserEntry::default()
+        }
+    }
+}
+
+impl Users {
+    /// The version of the catalog that they were taken from.
+    pub fn catalog_version(&self) -> Option<&Version> {
+        Some(&self.origin.as_ref()?.version)
+    }
+
+    /// Their revision, if they were taken from the catalog with this id.
+    pub fn revision_in(&self, id: &str) -> Option<i64> {
+        Some(
+            self.catalog_version()
+                .filter(|version| version.id == id)?
+                .revision,
+        )
+    }
+
+    /// Whether they were taken from a catalog, and have changed since.
+    pub fn are_edited(&self) -> bool {
+        self.origin
+            .as_ref()
+            .is_some_and(|origin| origin.digest.0 != self.digest())
+    }
+
+    /// Whether both have the same users and policies.
+    pub fn has_same_users(&self, other: &Self) -> bool {
+        self.by_name == other.by_name
+    }
+
+    /// Whether `other` lacks a user that an operator has created.
+    pub fn has_created_users_beyond(&self, other: &Self) -> bool {
+        self.by_name
+            .keys()
+            .any(|name| !self.migrated.contains(name) && !other.contains(name))
+    }
+
+    /// Takes the passwords that an operator has edited in `file`. If the catalog has changed a user since the file was written, a
+    /// different password may be a retired one, so it is not taken.
+    pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
+        let Some(written) = file
+            .revision_in(&catalog.version.id)
+            .filter(|_| file.are_edited())
+        else {
+            return;
+        };
+        let unchanged = catalog
+            .of_kind(Kind::User)
+            .filter(|entry| entry.revision <= written && User::of(entry).is_some());
+        for name in unchanged.map(Entry::name) {
+            if let Some((user, edited)) = self.by_name.get_mut(name).zip(file.by_name.get(name)) {
+                user.password = edited.password.clone();
+            }
+        }
+    }
+
+    /// Adds an entry for each user.
+    pub fn render(&self, entries: &mut Edits) {
+        for (name, user) in &self.by_name {
+            entries.set(name, &user.to_entry(name));
+        }
+    }
+
+    /// Adds the edits that lead to these users from `before`, which are those of `catalog`.
+    pub fn add_edits(
+        &self,
+        before: &Self,
+        catalog: &Content,
+        edits: &mut Edits,
+    ) -> Result<(), UserError> {
+        edits.is_urgent = self.grant_no_more_than(before);
+        let limit = if edits.is_urgent {
+            MAX_COMMAND_BYTES
+        } else {
+            MAX_GRANTED_BYTES
+        };
+        let mut deletions: UserDeletions = catalog.get("").ok().flatten().unwrap_or_default();
+        for name in before.by_name.keys().filter(|name| !self.contains(name)) {
+            deletions.count += 1;
+            edits.remove(Kind::User, name);
+            edits.set("", &deletions);
+        }
+        for (name, user) in self
+            .by_name
+            .iter()
+            .filter(|(name, user)| before.by_name.get(*name) != Some(user))
+        {
+            let key = Kind::User.key(name);
+            let mut value = user.to_entry(name);
+            if let Some(old) = catalog.entries.get(&key) {
+                let old = User::of(old).and(old.decode::<UserEntry>().ok());
+                value.other = old.ok_or_else(|| unreadable(name))?.other;
+            }
+            if entry_bytes(&key, &value.encode().0) > limit {
+                return Err(format!("the policies of {name} may take {} KiB in the catalog: delete some entries, or replace names by prefixes", limit >> 10).into());
+            }
+            edits.set(name, &value);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! The values of deployed filters. Modules are too large for a catalog, and times differ between sets, so it has neither.
+
+use std::collections::BTreeMap;
+
+use crate::body::{FilterAttachment, FilterVersion};
+
+use super::setting::setting;
+
+setting! {
+    /// A version of a deployed filter.
+    pub struct FilterEntry: Filter {
+        /// SHA-256 of the module, hexadecimal.
+        hash: String = "hash";
+        /// Bytes of the module.
+        size: i64 = "size";
+    }
+}
+
+impl FilterEntry {
+    /// The name of a version's entry.
+    pub fn name(filter: &str, version: i32) -> String {
+        format!("{filter}@{version}")
+    }
+
+    /// The value of a version.
+    pub fn of(version: &FilterVersion) -> Self {
+        Self {
+            hash: version.hash.clone(),
+            size: version.size,
+            ..Self::default()
+        }
+    }
+
+    /// The version in the entry with this name. `None` if the name is malformed.
+    pub fn into_version(self, name: &str) -> Option<FilterVersion> {
+        let (filter, number) = name.split_once('@')?;
+        Some(FilterVersion {
+            name: filter.to_owned(),
+            version: number.parse().ok()?,
+            hash: self.hash,
+            size: self.size,
+            deployed_timestamp: 0,
+        })
+    }
+}
+
+setting! {
+    /// The filter of a group for a topic.
+    pub struct AttachmentEntry: Attachment {
+        /// The filter's name.
+        filter: String = "filter";
+        /// SHA-256 of its module.
+        hash: String = "hash";
+        /// One of [`FilterAttachment::ON_ERROR`].
+        on_error: String = "onError";
+        /// What the filter reads as its parameters. They may hold a secret.
+        parameters: BTreeMap<String, String> = "parameters";
+        /// The filter's version.
+        version: i32 = "version";
+    }
+}
+
+impl AttachmentEntry {
+    /// The name of an attachment's entry.
+    pub fn name(group: &str, topic: &str) -> String {
+        format!("{topic}@{group}")
+    }
+
+    /// The value of an attachment.
+    pub fn of(attachment: &FilterAttachment) -> Self {
+        Self {
+            filter: attachment.name.clone(),
+            hash: attachment.hash.clone(),
+            on_error: attachment.on_error.clone(),
+            parameters: attachment.parameters.clone(),
+            version: attachment.version,
+            ..Self::default()
+        }
+    }
+
+    /// The attachment in the entry with this name, without id and time. `None` if the name is malformed.
+    pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
+        let (topic, group) = name.split_once('@')?;
+        Some(FilterAttachment {
+            hash: self.hash,
+            on_error: self.on_error,
+            parameters: self.parameters,
+            version: self.version,
+            ..FilterAttachment::new(&self.filter, group, topic)
+        })
+    }
+}
