@@ -1,6 +1,8 @@
 //! Several broker sets that keep their settings in the name servers' catalog.
 
+mod commands;
 mod filters;
 pub(crate) mod fixture;
+mod joining;
 mod probes;
 mod users;
