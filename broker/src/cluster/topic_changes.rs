@@ -1,14 +1,16 @@
 //! Requests that change topics. Attributes concern the cluster. Queue counts, permissions and a deletion concern the sets that are asked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use minimq_common::acl::internal::Rights;
+use futures_util::future::join_all;
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::body::{Attributes, FullTopic, TopicExtras};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::setting::Kind;
 
-use crate::base::{Refusal, may_block};
+use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::catalog::{Shortening, changes_time, is_of_group};
 use crate::log::PendingChange;
 use crate::quota::check_topic_quotas;
@@ -19,6 +21,8 @@ use super::groups::remove_modes;
 use super::topics::take_flags;
 use super::{Cluster, Sender};
 
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl Cluster {
     /// `sets`: those that get the placements, if not this one. Also returns a remark about a set that takes no new topics.
     pub(crate) async fn set_topics(
@@ -28,6 +32,7 @@ impl Cluster {
         sender: &Sender,
     ) -> Result<(Option<String>, PendingChange), Refusal> {
         self.catalog.check_topics(&topics)?;
+        let routed = self.routed_elsewhere(&topics, &sender.rights).await;
         let own = std::slice::from_ref(&self.identity.name);
         let is_asked = sets.as_deref().unwrap_or(own).contains(&self.identity.name);
         let edit = |content: &Content, edits: &mut Edits| {
@@ -39,7 +44,11 @@ impl Cluster {
             for topic in &topics {
                 let listed = content.get::<TopicEntry>(&topic.topic_name)?;
                 let is_listed = listed.is_some();
-                let mut entry = self.with_attributes(listed, topic, &sender.rights)?;
+                let name = &topic.topic_name;
+                let known = listed
+                    .or_else(|| Some(self.entry_of_topic(&self.catalog.topics.entry(name)?)))
+                    .or_else(|| routed.contains(name).then(TopicEntry::default));
+                let mut entry = self.with_attributes(known, topic, &sender.rights)?;
                 let is_needed = if is_of_group(&topic.topic_name) {
                     !entry.attributes.is_empty()
                 } else {
@@ -70,6 +79,35 @@ impl Cluster {
         ))
     }
 
+    /// First use may have created a topic at another set, where a short time would delete messages. Only the routes show that. They are
+    /// asked if the sender could not delete the topic anyway.
+    async fn routed_elsewhere(&self, topics: &[FullTopic], rights: &Rights) -> BTreeSet<String> {
+        let servers = name_servers_of(&self.config.get());
+        let mut routed = BTreeSet::new();
+        for topic in topics {
+            let name = &topic.topic_name;
+            let sets_time = topic.extras.attributes.as_ref().is_some_and(changes_time);
+            if !sets_time
+                || self.copy().contains(Kind::Topic, name)
+                || rights.allows([Level::Delete.on_topic(name)])
+            {
+                continue;
+            }
+            let ask = |server: &String| {
+                self.peers
+                    .sets_with_topic(Target::new(server, ROUTE_TIMEOUT), name)
+            };
+            if join_all(servers.iter().map(ask))
+                .await
+                .iter()
+                .any(Result::is_ok)
+            {
+                routed.insert(name.clone());
+            }
+        }
+        routed
+    }
+
     fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         for topic in topics {
             self.positions
@@ -84,12 +122,11 @@ impl Cluster {
     /// The entry after the changes of attributes in `wanted`.
     fn with_attributes(
         &self,
-        listed: Option<TopicEntry>,
+        known: Option<TopicEntry>,
         wanted: &FullTopic,
         rights: &Rights,
     ) -> Result<TopicEntry, Refusal> {
         let name = &wanted.topic_name;
-        let known = listed.or_else(|| Some(self.entry_of_topic(&self.catalog.topics.entry(name)?)));
         let exists = known.is_some();
         let mut entry = known.unwrap_or_default();
         let changes = without_done_removals(wanted.extras.attributes.as_ref(), &entry.attributes);

@@ -28,6 +28,18 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "Filter servers beside this broker",
         servers,
     )?;
+    let catalog = broker.cluster.report();
+    let revision = catalog.applied.map_or(0, |version| version.revision);
+    series.one(
+        "minimq_catalog_applied_revision",
+        "The revision of the cluster's catalog that this broker has applied; 0 without one",
+        revision,
+    )?;
+    series.one(
+        "minimq_catalog_pending_entries",
+        "Entries of the catalog that this master cannot apply",
+        count(catalog.pending.len()),
+    )?;
     let seconds = broker.started_ms as f64 / 1000.0;
     let help = "When the broker started, seconds since 1970";
     series.one("minimq_start_time_seconds", help, seconds)

@@ -69,7 +69,7 @@ impl Retention {
             loop {
                 if self.log.config().is_slave() {
                     self.rounds.lock().clear();
-                } else if self.log.catch_up.is_current() && self.is_round_due(tier) {
+                } else if self.is_round_due(tier) {
                     let retention = self.clone();
                     // It fails only if the runtime ends.
                     let _ = in_thread(move || retention.expire(tier)).await;
@@ -145,6 +145,10 @@ impl Retention {
     pub(crate) fn expire(&self, tier: Tier) {
         // What a master with hidden messages would find is not complete.
         if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
+            return;
+        }
+        // The catalog may have longer times.
+        if !self.log.catch_up.is_current() {
             return;
         }
         let Ok(ages) = self.log.expiry_clock.ages() else {

@@ -6,6 +6,7 @@ mod administration;
 mod answers;
 mod archive_reads;
 mod archiving;
+mod catalog;
 mod catching_up;
 mod copies;
 mod costs;

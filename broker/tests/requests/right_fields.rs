@@ -248,6 +248,10 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (Command::request(GET_SYSTEM_TOPIC_LIST_FROM_BROKER), 0),
         (Command::request(GET_BROKER_HA_STATUS), 0),
+        (Command::request(GET_CATALOG_STANDING), 0),
+        // It has no name server.
+        (Command::request(GET_SET_SETTINGS), 1),
+        (Command::request(JOIN_CATALOG), 1),
         (Command::request(GET_DAMAGED_RECORDS), 0),
         (Command::request(GET_MIXED_SUBSCRIPTIONS), 0),
         (Command::request(GET_HELD_PULLS), 0),
