@@ -9,6 +9,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::Client;
+use minimq_remoting::internal::CatalogClient;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -18,7 +19,7 @@ use crate::archiver::Archiver;
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
-use crate::cluster::{Cluster, catalog_client};
+use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
@@ -386,7 +387,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         peers: peers.clone(),
         access: access.clone(),
         stopping: stopping.clone(),
-        name_servers: catalog_client(&config, &peers).needs_access_control(access.is_some()),
+        name_servers: CatalogClient::new(peers.name_servers(config.clone()), &identity.cluster)
+            .needs_access_control(access.is_some()),
         turn: Default::default(),
         view: Mutex::default(),
         rounds: Default::default(),

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use minimq_protocol::Command;
+use minimq_common::config::Config;
 use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
 use minimq_protocol::header::{
-    HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
-    ReportMemberResponse, UnRegisterBrokerRequest,
+    FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
+    ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
+use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_remoting::internal::NameServers;
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -104,8 +106,15 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex f
 
 /// The calls to other servers.
 pub(crate) trait Peers: Send + Sync {
-    /// Sends any request. The answer may have any code.
-    fn request(&self, server: Target<'_>, request: Command) -> Call<Command>;
+    /// Whether a name server knows of a catalog. Any name server can be asked.
+    fn has_catalog(&self, server: Target<'_>, cluster: &str) -> Call<bool>;
+
+    /// The way to the catalog.
+    fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers>;
+
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport>;
+
+    fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes>;
 
     /// `master_epoch`: the epoch in which this broker was elected master.
     fn register(

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use minimq_common::acl::internal::Rights;
-use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{self, Proposal, Reason};
@@ -22,24 +21,12 @@ const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Not generic, so that the code of a change is compiled once.
 type Editor<'a> = &'a mut (dyn FnMut(&Content, &mut Edits) -> Result<(), Refusal> + Send);
 
-/// A request with the rights of its sender.
-pub(crate) struct Sender {
-    pub(crate) request: Command,
-    pub(crate) rights: Rights,
-}
+/// Who asks for a change.
+pub(crate) trait Sender: Sync {
+    fn rights(&self) -> &Rights;
 
-impl Sender {
-    pub(crate) fn of(request: &Command, rights: &Rights) -> Self {
-        Self {
-            request: request.clone(),
-            rights: rights.clone(),
-        }
-    }
-
-    /// Catching up may have withdrawn the rights with which the request was admitted.
-    pub(crate) fn check_again(&self) -> Result<(), Refusal> {
-        Ok(self.rights.require_named(&self.request)?)
-    }
+    /// Catching up may have withdrawn the rights by which the request was admitted.
+    fn check_again(&self) -> Result<(), Refusal>;
 }
 
 impl Cluster {

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::Command;
-use minimq_protocol::code::{request, response};
+use futures_util::future::join_all;
 use minimq_protocol::internal::catalog::map::{self, Read, Reason, Update};
 use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::{Refusal, Target, may_block};
+use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::Phase;
 
 use super::{Cluster, Failure, Verdict, View, Work};
@@ -22,11 +21,32 @@ const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How long a request waits for name servers that elect a leader. Stock tools give up after 3 s.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a request, or a start, waits for a broker that catches up.
 const HOLD: Duration = Duration::from_secs(2);
 
 impl Cluster {
+    /// Asks whether the cluster has a catalog. The answers to registrations tell that too, but a start has to know before it serves.
+    pub(crate) async fn probe(&self) {
+        if self.governs() && !self.restore_note().exists() {
+            return;
+        }
+        let ask = |server: &String| {
+            self.peers
+                .has_catalog(Target::new(server, PROBE_TIMEOUT), &self.identity.cluster)
+        };
+        let servers = name_servers_of(&self.config.get());
+        if let Some(has_catalog) = join_all(servers.iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .max()
+        {
+            self.log.catch_up.hear_name_server(has_catalog);
+        }
+    }
+
     /// Follows the catalog until the broker stops.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
@@ -232,17 +252,11 @@ impl Cluster {
         let address = places
             .ok_or_else(|| Refusal::error("its set has no master"))?
             .clients;
-        let failed = |why: &dyn std::fmt::Display| {
-            Refusal::error(format!("its master at {address} cannot be asked: {why}"))
-        };
-        let call = self.peers.request(
-            Target::new(&address, MASTER_TIMEOUT),
-            Command::request(request::GET_CATALOG_STANDING),
-        );
-        let answer = call.await.map_err(|error| failed(&error))?;
-        if answer.code != response::SUCCESS {
-            return Err(failed(&answer.remark()));
-        }
-        StandingReport::from_json(&answer.body).map_err(|error| failed(&error))
+        let call = self
+            .peers
+            .catalog_standing(Target::new(&address, MASTER_TIMEOUT));
+        call.await.map_err(|error| {
+            Refusal::error(format!("its master at {address} cannot be asked: {error}"))
+        })
     }
 }

@@ -110,7 +110,7 @@ impl Cluster {
     pub(crate) async fn set_groups(
         &self,
         groups: Vec<FullGroup>,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         groups
             .iter()
@@ -141,7 +141,7 @@ impl Cluster {
         &self,
         group: &str,
         removes_offsets: bool,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         self.log.refuse_changes()?;
         let edit = |_: &Content, edits: &mut Edits| {
@@ -160,7 +160,7 @@ impl Cluster {
         group: &str,
         topic: &str,
         mode: ConsumeMode,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         let edit = |content: &Content, edits: &mut Edits| {
             sender.check_again()?;

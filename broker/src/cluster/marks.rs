@@ -28,7 +28,7 @@ impl Cluster {
     pub(crate) async fn delete_everywhere(
         &self,
         topic: &str,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         self.catalog.check_name(topic)?;
         let edit = |content: &Content, edits: &mut Edits| {

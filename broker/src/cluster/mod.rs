@@ -5,8 +5,7 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `name_servers` | how the catalog is reached |
-//! | `follow` | the task that polls it, and the wait after a start or a failover |
+//! | `follow` | the task that polls the catalog, and the wait after a start or a failover |
 //! | `standing` | whether this set may obey what it has read |
 //! | `apply` | writes entries and their effects to the journal |
 //! | `change` | proposes changes |
@@ -22,7 +21,6 @@ mod groups;
 mod join;
 mod kinds;
 mod marks;
-mod name_servers;
 mod report;
 mod standing;
 mod topic_changes;
@@ -54,7 +52,6 @@ use crate::quota::Quotas;
 use crate::state::CatalogCopy;
 
 pub(crate) use change::Sender;
-pub(crate) use name_servers::catalog_client;
 
 /// Follows and changes the catalog.
 pub(crate) struct Cluster {

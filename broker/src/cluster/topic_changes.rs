@@ -29,10 +29,10 @@ impl Cluster {
         &self,
         topics: Vec<FullTopic>,
         sets: Option<Vec<String>>,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<(Option<String>, PendingChange), Refusal> {
         self.catalog.check_topics(&topics)?;
-        let routed = self.routed_elsewhere(&topics, &sender.rights).await;
+        let routed = self.routed_elsewhere(&topics, sender.rights()).await;
         let own = std::slice::from_ref(&self.identity.name);
         let is_asked = sets.as_deref().unwrap_or(own).contains(&self.identity.name);
         let edit = |content: &Content, edits: &mut Edits| {
@@ -48,7 +48,7 @@ impl Cluster {
                 let known = listed
                     .or_else(|| Some(self.entry_of_topic(&self.catalog.topics.entry(name)?)))
                     .or_else(|| routed.contains(name).then(TopicEntry::default));
-                let mut entry = self.with_attributes(known, topic, &sender.rights)?;
+                let mut entry = self.with_attributes(known, topic, sender.rights())?;
                 let is_needed = if is_of_group(&topic.topic_name) {
                     !entry.attributes.is_empty()
                 } else {
@@ -75,7 +75,7 @@ impl Cluster {
         }
         Ok((
             remark,
-            may_block(|| self.catalog.set_topics(of_groups, &sender.rights))?,
+            may_block(|| self.catalog.set_topics(of_groups, sender.rights()))?,
         ))
     }
 
@@ -229,7 +229,7 @@ impl Cluster {
     pub(crate) async fn delete_placement(
         &self,
         name: &str,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         let set = &self.identity.name;
         let edit = |content: &Content, edits: &mut Edits| {

@@ -238,6 +238,16 @@ impl Planner<'_> {
             ));
         }
         match known {
+            // As in RocketMQ, only routes obey a topic's permission. But nobody would read what the catalog has closed or moved.
+            Some(topic) if topic.perm == 0 && self.sends.log.catch_up.has_catalog() => {
+                Err(Refusal::unavailable(
+                    RefusalKind::StaleRoute,
+                    format!(
+                        "Topic {} is closed at this set: see `mqadmin cluster status`",
+                        header.topic
+                    ),
+                ))
+            }
             Some(topic) => Ok(topic),
             None => {
                 // A send that a full disk refuses must not leave a topic, whose record would take the room kept for the journal.

@@ -15,11 +15,10 @@ use minimq_protocol::internal::catalog::entries::ConsumeMode;
 use minimq_protocol::{Command, name, perm};
 
 use crate::base::{Refusal, spawn};
-use crate::cluster::Sender;
 use crate::services::Broker;
 use crate::state::{Change, MAX_QUEUES};
 
-use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::context::{Admitted, Handled, PendingResponse, RequestContext, success};
 
 const ROUTE_TIME: Duration = Duration::from_secs(1);
 
@@ -50,7 +49,7 @@ pub(crate) fn set_mode(
         ));
     }
     if broker.cluster.governs() {
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let (group, topic) = (&wanted.consumer_group, &wanted.topic);
             let change = broker

@@ -9,10 +9,9 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGroupConfigRequest};
 
 use crate::base::Refusal;
-use crate::cluster::Sender;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, success};
+use super::context::{Admitted, Handled, PendingResponse, success};
 
 /// Code 200.
 pub(crate) fn update_and_create(
@@ -60,7 +59,7 @@ pub(crate) fn delete(
     let removes_offsets = header.remove_offset || header.clean_offset == Some(true);
     if broker.cluster.governs() {
         let group = header.group_name.to_owned();
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let change = broker
                 .cluster
@@ -92,7 +91,7 @@ fn set_all(
     rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     if broker.cluster.governs() {
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let change = broker.cluster.set_groups(groups, &sender).await?;
             Ok(PendingResponse::after(change, success(&sender.request)).and_registered(true))

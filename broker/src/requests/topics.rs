@@ -18,10 +18,11 @@ use minimq_protocol::internal::catalog::sets::{MARK_FIELD, SETS_FIELD};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
-use crate::cluster::Sender;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, Removal, success, success_default_remark};
+use super::context::{
+    Admitted, Handled, PendingResponse, Removal, success, success_default_remark,
+};
 
 /// How long a purge by time waits until the queues have the messages that were stored before it.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
@@ -91,7 +92,7 @@ pub(crate) fn delete(
     }
     let topic = topic.to_owned();
     if broker.cluster.governs() || marks {
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let change = if marks {
                 broker.cluster.delete_everywhere(&topic, &sender).await?
@@ -163,7 +164,7 @@ fn set_all(
         .get(SETS_FIELD)
         .map(|sets| sets.split_terminator(';').map(str::to_owned).collect());
     if broker.cluster.governs() || sets.is_some() {
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let (remark, change) = broker.cluster.set_topics(topics, sets, &sender).await?;
             let answer = match remark {

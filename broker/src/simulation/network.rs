@@ -13,15 +13,18 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use minimq_common::config::Config;
 use minimq_common::internal::UnidentifiedConnections;
 use minimq_namesrv::consensus::Brokers;
 use minimq_namesrv::consensus::state::{BrokerSet, Change, Command as Decision, Sets};
 use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
-    ReportMemberResponse, UnRegisterBrokerRequest,
+    FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
+    ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
+use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_remoting::internal::NameServers;
 use minimq_remoting::internal::{client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
@@ -30,6 +33,7 @@ use tokio::runtime::Handle;
 use crate::base::{
     Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
 };
+use crate::config::BrokerConfig;
 use crate::log::records::read_bytes;
 use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
@@ -297,12 +301,20 @@ impl SimulatedPeers {
 }
 
 impl Peers for SimulatedPeers {
-    fn request(
-        &self,
-        _: Target<'_>,
-        _: minimq_protocol::Command,
-    ) -> Call<minimq_protocol::Command> {
-        at_once(Err(no_answer()))
+    fn has_catalog(&self, _: Target<'_>, _: &str) -> Call<bool> {
+        self.ask_name_servers(|_| false)
+    }
+
+    fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
+        self.remote.name_servers(config)
+    }
+
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
+        self.if_reached(broker, self.remote.catalog_standing(broker))
+    }
+
+    fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes> {
+        self.if_reached(broker, self.remote.filter_module(broker, version))
     }
 
     fn register(

@@ -166,7 +166,7 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     for server in &servers {
         let mut codes = server.codes();
         // The broker also asks for the other sets, to compare its filters with theirs: before it registers, and again later.
-        let mut later = codes.split_off(3);
+        let mut later = codes.split_off(4);
         later.retain(|code| *code != request::GET_BROKER_CLUSTER_INFO);
         codes.extend(later);
         assert_eq!(
@@ -174,11 +174,12 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
             [
                 request::GET_BROKER_CLUSTER_INFO,
                 request::GET_BROKER_CLUSTER_INFO,
+                request::GET_BROKER_CLUSTER_INFO,
                 request::REGISTER_BROKER
             ],
-            "once, before it is ready, after a look whether another is master"
+            "once, before it is ready, after a look for a catalog and for another master"
         );
-        let first = server.received.lock().unwrap()[2].clone();
+        let first = server.received.lock().unwrap()[3].clone();
         let header: RegisterBrokerRequest<'_> = first.header().unwrap();
         assert_eq!(
             (header.broker_name, header.cluster_name, header.broker_id),

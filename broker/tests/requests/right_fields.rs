@@ -432,6 +432,7 @@ async fn the_table_names_every_code_that_is_served() {
         ]
         .contains(code)
             || (100..=106).contains(code)
+            || (READ_CATALOG..=GET_CATALOG_STATUS).contains(code)
             || [205, 206, 216, 217, 218, 219, 224].contains(code);
         assert_ne!(
             known.contains(code) || *code == END_TRANSACTION,

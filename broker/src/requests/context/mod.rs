@@ -1,5 +1,6 @@
 //! What every handler of a request works with: the broker, the connection's session, the answers.
 
+mod admitted;
 mod audit;
 mod collected;
 mod forward;
@@ -22,6 +23,7 @@ use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
+pub(crate) use admitted::Admitted;
 pub(crate) use collected::SendRequest;
 pub(crate) use lanes::{Lanes, removes_messages};
 pub(crate) use removal::Removal;

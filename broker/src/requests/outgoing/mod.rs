@@ -4,6 +4,7 @@
 mod attachments;
 mod filter_servers;
 mod group_settings;
+mod name_servers;
 mod notices;
 mod peers;
 mod producers;

@@ -4,9 +4,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use minimq_common::config::Config;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     BrokerData, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper, DataVersion, DeployedFilters,
@@ -14,19 +16,24 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    CANNOT_WRITE, GetConsumeStatsRequest, GetRouteInfoRequest, GetTopicStatsInfoRequest,
-    HandOverRequest, HandOverResponse, MASTER_EPOCH, NAME_SERVER_TIME, QueryDataVersionRequest,
-    QueryDataVersionResponse, REPLACED_MASTER, REVEAL_PASSWORDS, ReadLogRequest,
-    RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse,
-    TAKES_PARTS, UnRegisterBrokerRequest,
+    CANNOT_WRITE, FilterVersionRequest, GetConsumeStatsRequest, GetRouteInfoRequest,
+    GetTopicStatsInfoRequest, HandOverRequest, HandOverResponse, MASTER_EPOCH, NAME_SERVER_TIME,
+    QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, REVEAL_PASSWORDS,
+    ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest,
+    ReportMemberResponse, TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
+use minimq_protocol::internal::catalog::sets::StandingReport;
 use minimq_remoting::Client;
+use minimq_remoting::internal::NameServers;
 use tokio::net::TcpStream;
 
 use crate::base::{
     Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
 };
+use crate::config::BrokerConfig;
+
+use super::name_servers::ConfiguredNameServers;
 
 /// A field of the answer to request 31034: how many attachments were left out, because the caller may not see them.
 pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
@@ -105,8 +112,38 @@ fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
 }
 
 impl Peers for RemotePeers {
-    fn request(&self, server: Target<'_>, request: Command) -> Call<Command> {
-        self.call_any(server, request, Ok)
+    fn has_catalog(&self, server: Target<'_>, cluster: &str) -> Call<bool> {
+        let cluster = cluster.to_owned();
+        self.call(
+            server,
+            Command::request(request::GET_BROKER_CLUSTER_INFO),
+            move |answer| Ok(announces_catalog(&answer, &cluster)),
+        )
+    }
+
+    fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
+        Arc::new(ConfiguredNameServers {
+            config,
+            client: self.0.clone(),
+        })
+    }
+
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
+        self.call(
+            broker,
+            Command::request(request::GET_CATALOG_STANDING),
+            |answer| {
+                StandingReport::from_json(&answer.body).map_err(|error| refused(&answer, error))
+            },
+        )
+    }
+
+    fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes> {
+        self.call(
+            broker,
+            Command::request_with(request::GET_FILTER_MODULE, version),
+            |answer| Ok(answer.body),
+        )
     }
 
     fn register(
