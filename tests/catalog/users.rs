@@ -194,6 +194,30 @@ fn a_promoted_slave_refuses_a_user_whose_deletion_it_has_missed() {
 }
 
 #[test]
+fn a_slave_keeps_newer_users_than_its_master_until_that_has_caught_up() {
+    let mut cluster = Setup::sets("a").slaves(1).users().start();
+    populate(&cluster);
+    let old_file = users_file(&cluster, "a");
+    succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, LEAVER));
+    cluster.stop("n0");
+    cluster.stop("a");
+    write_users_file(&cluster, "a", &old_file);
+    cluster.set_keys("a", ["catalogWaitMillis=0"]);
+    cluster.start("a");
+    succeeds(&cluster, "a", send(1));
+    WAIT.until("the slave follows", || {
+        cluster
+            .call("a1", pull("TOOLS_CONSUMER"))
+            .ext
+            .get("maxOffset")
+            == Some("1")
+    });
+    assert!(!admits(&cluster, "a1", LEAVER));
+    cluster.start("n0");
+    WAIT.until("the master catches up", || !admits(&cluster, "a", LEAVER));
+}
+
+#[test]
 fn each_broker_accepts_a_request_whose_result_holds() {
     let mut cluster = Setup::sets("ab").users().start();
     let slave = cluster.define_broker("a", 1);
@@ -393,15 +417,26 @@ fn a_backup_has_no_password_and_revives_no_user() {
         response::NO_PERMISSION
     );
 
+    // Without users, the store gets those of its configuration.
+    let list = Command::request(request::AUTH_LIST_USER);
+    let first = json!({ "username": LEAVER.name, "password": LEAVER.secret });
+    cluster.wipe("b");
+    cluster.ok("restore saved b");
+    cluster.set_keys("b", [format!("initAuthenticationUser={first}")]);
+    cluster.spawn("b");
+    succeeds(&cluster, "b", list.clone());
+    assert_ne!(
+        cluster.call_as(LEAVER, "b", list.clone()).code,
+        response::SUCCESS
+    );
+    cluster.kill("b");
+
     cluster.wipe("b");
     cluster.ok("restore saved b --users --passphrase-file phrase");
     assert!(users_file(&cluster, "b").contains(LEAVER.secret));
     cluster.spawn("b");
-    let list = Command::request(request::AUTH_LIST_USER);
-    assert_eq!(
-        first_answer(&cluster, "b", LEAVER, &list).code,
-        response::NO_PERMISSION
-    );
+    succeeds(&cluster, "b", list.clone());
+    assert_ne!(cluster.call_as(LEAVER, "b", list).code, response::SUCCESS);
     cluster.wait_for_registration("b");
     assert!(!cluster.ok("cluster join broker-b").contains("secret-of-"));
     cluster.settle();

@@ -109,7 +109,7 @@ impl Cluster {
         &self,
         version: &FilterVersion,
         module: &Bytes,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         self.change(|catalog, _| Filters::is_among(version, &versions_in(catalog)))
             .await?;
@@ -144,7 +144,7 @@ impl Cluster {
         &self,
         name: &str,
         version: i32,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         _ = self
             .change_journalled(|_, edits| {
@@ -163,7 +163,7 @@ impl Cluster {
     pub(crate) async fn attach_filter(
         &self,
         mut attachment: FilterAttachment,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
@@ -210,7 +210,7 @@ impl Cluster {
         &self,
         group: &str,
         topic: &str,
-        sender: &Sender,
+        sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
         let changed = self.change_journalled(|_, edits| {
             sender.check_again()?;

@@ -7,16 +7,15 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use minimq_protocol::Command;
 use minimq_protocol::body::FilterVersion;
-use minimq_protocol::code::{request, response};
+use minimq_protocol::code::response;
 use minimq_protocol::header::FilterVersionRequest;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::filters::FilterEntry;
 use minimq_protocol::internal::catalog::setting::Kind;
 use sha2::{Digest, Sha256};
 
-use crate::base::{Refusal, Target, may_block, name_servers_of};
+use crate::base::{PeerError, Refusal, Target, may_block, name_servers_of};
 
 use super::Cluster;
 
@@ -143,7 +142,6 @@ impl Cluster {
             name: &version.name,
             version: version.version,
         };
-        let request = Command::request_with(request::GET_FILTER_MODULE, &header);
         let mut unasked = brokers.iter();
         let mut calls = FuturesUnordered::new();
         let mut cause =
@@ -153,24 +151,22 @@ impl Cluster {
             if let Some(broker) = unasked.next() {
                 calls.push(
                     self.peers
-                        .request(Target::new(broker, FETCH_TIMEOUT), request.clone()),
+                        .filter_module(Target::new(broker, FETCH_TIMEOUT), &header),
                 );
             }
-            let answer = match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+            match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
                 Ok(None) => return Err(Refusal::error(cause)),
-                Ok(Some(Ok(answer))) => answer,
-                Ok(Some(Err(_))) | Err(_) => continue,
-            };
-            match answer.code {
-                response::SUCCESS
-                    if format!("{:x}", Sha256::digest(&answer.body)) == version.hash =>
+                Ok(Some(Ok(module)))
+                    if format!("{:x}", Sha256::digest(&module)) == version.hash =>
                 {
-                    return Ok(answer.body);
+                    return Ok(module);
                 }
-                response::NO_PERMISSION | response::SYSTEM_ERROR => {
+                Ok(Some(Err(PeerError::Refused {
+                    code: response::NO_PERMISSION | response::SYSTEM_ERROR,
+                    remark,
+                }))) => {
                     cause = format!(
-                        "this broker must sign as a Super user or an admin account of the others, one of which says: {}",
-                        answer.remark()
+                        "this broker must sign as a Super user or an admin account of the others, one of which says: {remark}"
                     );
                 }
                 _ => {}

@@ -10,11 +10,10 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 
 use crate::base::{Peer, Refusal, may_block};
-use crate::cluster::Sender;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::context::{Admitted, Handled, PendingResponse, RequestContext, success};
 use super::outgoing::HIDDEN_ATTACHMENTS;
 
 /// Codes 31030 to 31033.
@@ -31,7 +30,7 @@ pub(super) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
                 success(request),
             ));
         }
-        let (broker, sender) = (broker.clone(), Sender::of(request, &rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, &rights));
         Ok(PendingResponse::deferred(request, async move {
             let change = change_in_catalog(&broker, &sender).await?;
             Ok(PendingResponse::after(change, success(&sender.request)))
@@ -74,7 +73,7 @@ fn change_in_set(broker: &Broker, request: &Command) -> Result<PendingChange, Re
     }
 }
 
-async fn change_in_catalog(broker: &Broker, sender: &Sender) -> Result<PendingChange, Refusal> {
+async fn change_in_catalog(broker: &Broker, sender: &Admitted) -> Result<PendingChange, Refusal> {
     let cluster = &broker.cluster;
     // These limit the threads that wait for filter servers.
     let turns = broker.peer_turns.of(Peer::FilterServers);

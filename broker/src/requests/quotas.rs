@@ -12,7 +12,7 @@ use crate::cluster::Sender;
 use crate::quota::Owner;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, success};
+use super::context::{Admitted, Handled, PendingResponse, success};
 
 /// Code 31085.
 pub(crate) fn update_account(
@@ -29,7 +29,7 @@ pub(crate) fn update_account(
     }
     if broker.cluster.governs() {
         let account = header.account.to_owned();
-        let (broker, sender) = (broker.clone(), Sender::of(request, rights));
+        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
         return Ok(PendingResponse::deferred(request, async move {
             let check = || {
                 sender
