@@ -135,7 +135,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
 
     let archive_reads = Arc::new(ArchiveReads::new(
         archive_place.clone(),
-        keys.archive.cache_bytes.0 as usize,
+        &keys,
+        Arc::downgrade(&store),
         tables,
         stopping.clone(),
     ));

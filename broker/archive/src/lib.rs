@@ -22,6 +22,6 @@ pub use place::{
     Condition, Found, Location, MISSING_BUCKET, Object, Place, Purpose, Simulated, Stored, Upload,
     folder,
 };
-pub use read::{Figures, Gap, KeyQuery, Reader, Topic, is_loss};
+pub use read::{Figures, Gap, KeyQuery, Reader, SpillSpace, Topic, is_loss};
 pub use segment::scan;
 pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};

@@ -336,3 +336,33 @@ async fn a_cache_that_is_too_small_for_its_queues_is_noticed() {
     advance(Duration::from_secs(60)).await;
     assert!(!reader.is_thrashing());
 }
+
+#[tokio::test(start_paused = true)]
+async fn ten_times_the_queues_of_the_cache_are_downloaded_about_once_if_the_disk_has_room() {
+    let scene = Scene::new(200, 1000).with_segments(2, 1400);
+    let folder = tempfile::tempdir().unwrap();
+    for (name, max_bytes, spills) in [
+        ("", u64::MAX, true),
+        ("", 1 << 20, false),
+        ("missing", u64::MAX, false),
+    ] {
+        let space = minimq_archive::SpillSpace {
+            folder: folder.path().join(name),
+            max_bytes: Box::new(move || max_bytes),
+        };
+        let reader = Reader::with_spill(scene.place(), 180_000, Some(space));
+        for number in 0..2800 {
+            let offset = number / 200;
+            let read = reader.stream_from(scene.topic(), (number % 200) as i32, offset);
+            let block = read.await.unwrap().unwrap();
+            assert_eq!(
+                block.record(&block.entries_from(offset)[0]),
+                scene.record(number)
+            );
+        }
+        // There are 400 blocks.
+        assert_eq!(reader.figures().requests < 420, spills, "{reader:?}");
+        assert_eq!(reader.is_thrashing(), !spills);
+        assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    }
+}

@@ -15,17 +15,18 @@ mod waits;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_archive::{Block, Entry, Figures, Place, Reader, Segment, Topic};
-use minimq_store::internal::{Archive, ArchivedRecord};
-use minimq_store::{Blocking, GetRequest, ReadError, StoreError};
+use minimq_archive::{Block, Entry, Figures, Place, Reader, Segment, SpillSpace, Topic};
+use minimq_store::internal::{Archive, ArchivedRecord, room};
+use minimq_store::{Blocking, GetRequest, ReadError, Store, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::Mutex;
+use crate::config::BrokerConfig;
 use crate::state::{Archived, Floors, Tables};
 
 pub(crate) use holes::Hole;
@@ -34,6 +35,8 @@ pub(crate) use waits::unanswered;
 
 /// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the cache.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+/// Downloaded blocks take only a small part of the free space, which the log needs more.
+const ROOM_PER_SPILLED_BYTE: u64 = 16;
 
 /// The service. It holds no store, because the store holds it.
 #[derive(Debug)]
@@ -52,12 +55,23 @@ pub(crate) struct ArchiveReads {
 impl ArchiveReads {
     pub(crate) fn new(
         place: Option<Place>,
-        cache_bytes: usize,
+        config: &BrokerConfig,
+        store: Weak<Store>,
         tables: &Tables,
         stopping: CancellationToken,
     ) -> Self {
+        let cache_bytes = config.archive.cache_bytes.0 as usize;
+        let free_bytes = move || {
+            store
+                .upgrade()
+                .map_or(0, |store| room(&store).max(0) as u64)
+        };
+        let space = SpillSpace {
+            folder: config.store.store_path_root_dir.clone(),
+            max_bytes: Box::new(move || free_bytes() / ROOM_PER_SPILLED_BYTE),
+        };
         Self {
-            reader: place.map(|place| Reader::new(place, cache_bytes)),
+            reader: place.map(|place| Reader::with_spill(place, cache_bytes, Some(space))),
             archived: tables.archived.clone(),
             floors: tables.floors.clone(),
             stopping,

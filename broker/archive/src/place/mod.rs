@@ -366,6 +366,17 @@ impl Place {
         }
     }
 
+    /// As [`Self::compute`], for work that waits for a disk.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        match &self.threads {
+            Some(threads) => threads.run_blocking(|| Ok(work())).await,
+            None => Ok(work()),
+        }
+    }
+
     /// Refuses a name that would lead out of the place.
     fn whole_name(&self, name: &str) -> io::Result<String> {
         let whole = format!("{}{name}", self.prefix);

@@ -24,6 +24,8 @@ const MOST_STREAMS: usize = 1024;
 
 /// Someone who reads a queue in order.
 struct Stream {
+    /// The length of its present block.
+    block_length: usize,
     distance: usize,
     seen: Instant,
     /// Whether all blocks within the distance from its present one have been asked for.
@@ -37,6 +39,16 @@ pub(super) struct Streams(HashMap<u64, Stream>);
 impl Streams {
     fn key(&self, topic: &str, queue_id: i32, offset: i64) -> u64 {
         self.0.hasher().hash_one((topic, queue_id, offset))
+    }
+
+    /// Their number, if their present blocks and those read ahead may soon push each other out of the cache.
+    fn crowd(&self, cache_bytes: usize) -> Option<usize> {
+        let bytes: usize = self
+            .0
+            .values()
+            .map(|stream| stream.block_length.min(BLOCK_LENGTH))
+            .sum();
+        (bytes > cache_bytes / 2).then_some(self.0.len())
     }
 
     /// Notes a read of a block. Returns the stream's key and distance, if there is something to read ahead.
@@ -57,6 +69,7 @@ impl Streams {
         let wanted = before.map_or(0, |before| before.distance * GROWTH);
         let distance = wanted.clamp(BLOCK_LENGTH, FARTHEST).min(share);
         let stream = Stream {
+            block_length: block.length as usize,
             distance,
             seen: now,
             is_supplied: false,
@@ -77,6 +90,9 @@ impl Reader {
         let Some((key, distance)) = noted else {
             return;
         };
+        if let Some(streams) = self.streams.lock().crowd(self.loader.cache_bytes()) {
+            self.loader.spill_for(streams);
+        }
         let rest = Topic {
             segments: &topic.segments[present.segment..],
             ..topic

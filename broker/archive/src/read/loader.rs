@@ -15,7 +15,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cache::{Cache, Claim, Part};
+use super::cache::{Cache, Claim, Key, Part};
+use super::spill::{Spill, SpillSpace};
 use super::thrashing::Thrashing;
 use crate::place::Place;
 use crate::segment::keys::Page;
@@ -75,6 +76,7 @@ pub(super) struct Loader {
     indexes: Arc<Cache<Index>>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Block>>,
+    spill: Option<Arc<Spill>>,
     begun: Arc<Semaphore>,
     running: Semaphore,
     /// The turns of each segment that has requests.
@@ -87,7 +89,7 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    pub(super) fn new(place: Place, cache_bytes: usize) -> Self {
+    pub(super) fn new(place: Place, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
             place,
             runtime: Handle::current(),
@@ -95,6 +97,7 @@ impl Loader {
             indexes: Cache::new(INDEX_CACHE_BYTES, Index::memory),
             pages: Cache::new(PAGE_CACHE_BYTES, Page::memory),
             blocks: Cache::new(cache_bytes, Block::memory),
+            spill: space.map(Spill::new),
             begun: Arc::new(Semaphore::new(MOST_BEGUN)),
             running: Semaphore::new(MOST_RUNNING),
             running_by_segment: Mutex::default(),
@@ -127,6 +130,19 @@ impl Loader {
 
     pub(super) fn cache_bytes(&self) -> usize {
         self.blocks.capacity
+    }
+
+    pub(super) fn spill_for(&self, streams: usize) {
+        if let Some(spill) = &self.spill {
+            if !spill.is_active() {
+                self.thrashing.lock().forget_misses();
+            }
+            spill.activate(streams, &self.runtime);
+        }
+    }
+
+    fn spill_with(&self, block: Key) -> Option<Arc<Spill>> {
+        self.spill.clone().filter(|spill| spill.has(block))
     }
 
     pub(super) fn may_read_ahead(&self) -> bool {
@@ -216,7 +232,13 @@ impl Loader {
     ) -> Part<Block> {
         let key = (opened.id, number);
         self.blocks.find(key).unwrap_or_else(|| {
-            self.thrashing.lock().record_miss(key, offset);
+            if self.spill_with(key).is_none() {
+                self.thrashing.lock().record_miss(key, offset);
+                // Consumers that pull rarely are not counted as streams.
+                if self.is_thrashing() {
+                    self.spill_for(usize::MAX);
+                }
+            }
             self.block(opened, number)
         })
     }
@@ -232,18 +254,49 @@ impl Loader {
         let Some(claim) = claim else {
             return part;
         };
+        if let Some(spill) = self.spill_with((opened.id, first)) {
+            let loader = self.clone();
+            let opened = opened.clone();
+            self.runtime.spawn(async move {
+                let info = opened.index.blocks[first];
+                let read = move || spill.get((opened.id, first), &info);
+                match loader.place.blocking(read).await {
+                    Ok(Some(block)) => claim.settle(Ok(block)),
+                    _ => loader.download(&opened, first, vec![claim]),
+                }
+            });
+            return part;
+        }
         let mut claims = vec![claim];
         claims.extend(
             numbers
                 .skip(1)
                 .map_while(|number| self.blocks.find_or_claim((opened.id, number)).1),
         );
+        self.download(opened, first, claims);
+        part
+    }
+
+    /// Gets the claimed blocks, which follow each other, with one request.
+    fn download(self: &Arc<Self>, opened: &Opened, first: usize, claims: Vec<Claim<Block>>) {
         let numbers = first..first + claims.len();
+        let id = opened.id;
+        let spill = self.spill.clone();
         let place = self.place.clone();
         let index = opened.index.clone();
         let range = index.blocks[first].position..index.blocks[numbers.end - 1].range().end;
         self.load(opened.id, claims, range.end - range.start, async move {
             let mut bytes = place.read(&index.name, range).await?;
+            if let Some(spill) = spill.filter(|spill| spill.is_active()) {
+                let mut rest = bytes.clone();
+                for number in numbers.clone() {
+                    let packed = rest.split_to(index.blocks[number].packed_length as usize);
+                    let spill = spill.clone();
+                    place
+                        .blocking(move || spill.put((id, number), &packed))
+                        .await?;
+                }
+            }
             let named = place.clone();
             let unpack = move || {
                 let blocks = index.blocks[numbers].iter().map(|info| {
@@ -254,7 +307,6 @@ impl Loader {
             };
             place.compute(unpack).await
         });
-        part
     }
 
     /// Runs a request for `length` bytes in its turn, and settles the claims with what it brings.

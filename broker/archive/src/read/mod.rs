@@ -5,6 +5,7 @@ mod cache;
 mod gaps;
 mod loader;
 mod search;
+mod spill;
 mod thrashing;
 
 use std::ops::Range;
@@ -19,6 +20,7 @@ pub use self::gaps::Gap;
 pub use self::loader::Figures;
 use self::loader::{Loader, Opened};
 pub use self::search::KeyQuery;
+pub use self::spill::SpillSpace;
 use crate::place::Place;
 use crate::segment::{Block, Segment};
 
@@ -58,8 +60,14 @@ impl Reader {
     /// Keeps up to `cache_bytes` of blocks, and 10 MiB of indexes and key pages. Must be called within a runtime.
     #[must_use]
     pub fn new(place: Place, cache_bytes: usize) -> Self {
+        Self::with_spill(place, cache_bytes, None)
+    }
+
+    /// As [`Self::new`], with a place on disk for the blocks of more consumers than the cache has room for.
+    #[must_use]
+    pub fn with_spill(place: Place, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
-            loader: Arc::new(Loader::new(place, cache_bytes)),
+            loader: Arc::new(Loader::new(place, cache_bytes, space)),
             streams: Arc::default(),
         }
     }

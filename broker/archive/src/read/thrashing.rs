@@ -45,6 +45,11 @@ impl Thrashing {
         }
     }
 
+    /// The earlier misses will not repeat for long, because the blocks now go to the disk.
+    pub(super) fn forget_misses(&mut self) {
+        self.misses.clear();
+    }
+
     pub(super) fn is_recent(&self) -> bool {
         self.noticed.is_some_and(|time| time.elapsed() < PERIOD)
     }

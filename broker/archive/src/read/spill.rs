@@ -1,0 +1,162 @@
+//! A temporary file for downloaded blocks, while more queues are read than the cache has blocks. Each pull would otherwise download its
+//! block again. The file is a ring of slots, and a block's checksum tells if its slot was overwritten meanwhile.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use super::cache::Key;
+use crate::segment::{BLOCK_LENGTH, Block, BlockInfo};
+
+/// Packing makes random bytes a little longer. Longer blocks have a single record, which one pull takes.
+const SLOT_LENGTH: usize = BLOCK_LENGTH + 4096;
+const MAX_SLOTS: usize = 4096;
+/// So that fast readers do not overwrite the blocks of slow ones at once.
+const SLOTS_PER_STREAM: usize = 4;
+/// The file is closed after a period in which it was not needed.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// Where a reader may keep blocks on a local disk.
+pub struct SpillSpace {
+    /// The file has no name there, so not even a crash leaves it behind.
+    pub folder: PathBuf,
+    /// How long the file may become now.
+    pub max_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+pub(super) struct Spill {
+    space: SpillSpace,
+    /// `None` while the cache is enough.
+    ring: Mutex<Option<Ring>>,
+}
+
+#[derive(Default)]
+struct Ring {
+    file: Option<Arc<File>>,
+    wanted_slots: usize,
+    slots: HashMap<Key, usize>,
+    /// The reverse of `slots`.
+    keys: HashMap<usize, Key>,
+    next: usize,
+    was_needed: bool,
+}
+
+impl Spill {
+    pub(super) fn new(space: SpillSpace) -> Arc<Self> {
+        Arc::new(Self {
+            space,
+            ring: Mutex::default(),
+        })
+    }
+
+    /// Takes blocks from now on, for so many readers.
+    pub(super) fn activate(self: &Arc<Self>, streams: usize, runtime: &Handle) {
+        let mut ring = self.ring.lock();
+        let ring = ring.get_or_insert_with(|| {
+            runtime.spawn(Self::close_when_idle(Arc::downgrade(self)));
+            Ring::default()
+        });
+        ring.wanted_slots = streams
+            .saturating_mul(SLOTS_PER_STREAM)
+            .clamp(ring.wanted_slots, MAX_SLOTS);
+        ring.was_needed = true;
+    }
+
+    async fn close_when_idle(spill: Weak<Self>) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let Some(spill) = spill.upgrade() else {
+                return;
+            };
+            let idle = spill
+                .ring
+                .lock()
+                .take_if(|ring| !std::mem::take(&mut ring.was_needed));
+            if idle.is_some() {
+                // Freeing a long file waits for the disk.
+                tokio::task::spawn_blocking(|| drop(idle));
+                return;
+            }
+        }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.ring.lock().is_some()
+    }
+
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.with_ring(|ring| ring.slots.get(&key).copied())
+            .is_some()
+    }
+
+    /// Waits for the disk. A failure only costs another download, and health tells of many such.
+    pub(super) fn put(&self, key: Key, packed: &[u8]) {
+        if packed.len() <= SLOT_LENGTH && self.try_put(key, packed).is_none() {
+            self.with_ring(|ring| ring.slots.remove(&key));
+        }
+    }
+
+    fn try_put(&self, key: Key, packed: &[u8]) -> Option<()> {
+        let max_slots = (self.space.max_bytes)() as usize / SLOT_LENGTH;
+        let slot = self.with_ring(|ring| {
+            let slot = ring.next.checked_rem(ring.wanted_slots.min(max_slots))?;
+            ring.next = slot + 1;
+            if let Some(overwritten) = ring.keys.insert(slot, key) {
+                ring.slots.remove(&overwritten);
+            }
+            ring.slots.insert(key, slot);
+            Some(slot)
+        })?;
+        self.file()?.write_all_at(packed, position(slot)).ok()
+    }
+
+    /// Waits for the disk.
+    pub(super) fn get(&self, key: Key, info: &BlockInfo) -> Option<Block> {
+        let slot = self.with_ring(|ring| {
+            ring.was_needed = true;
+            ring.slots.get(&key).copied()
+        })?;
+        let mut packed = vec![0; info.packed_length as usize];
+        self.file()?
+            .read_exact_at(&mut packed, position(slot))
+            .ok()?;
+        Block::unpack(info, &packed).ok()
+    }
+
+    fn file(&self) -> Option<Arc<File>> {
+        self.with_ring(|ring| ring.file.clone()).or_else(|| {
+            let created = self.create_file().ok()?;
+            self.with_ring(|ring| Some(ring.file.get_or_insert(created.into()).clone()))
+        })
+    }
+
+    fn create_file(&self) -> io::Result<File> {
+        let path = self
+            .space
+            .folder
+            .join(format!("archive.{:x}.tmp", fastrand::u64(..)));
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)?;
+        std::fs::remove_file(path)?;
+        Ok(file)
+    }
+
+    fn with_ring<T>(&self, work: impl FnOnce(&mut Ring) -> Option<T>) -> Option<T> {
+        work(self.ring.lock().as_mut()?)
+    }
+}
+
+fn position(slot: usize) -> u64 {
+    (slot * SLOT_LENGTH) as u64
+}
