@@ -50,12 +50,7 @@ impl Broker {
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
-            Box::pin(
-                self.log
-                    .expiry_clock
-                    .clone()
-                    .keep_watching(self.stopping.clone()),
-            ),
+            Box::pin(self.log.clone().keep_expiry_terms(self.stopping.clone())),
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().keep_archive()),
             Box::pin(self.transactions.clone().check_transactions()),

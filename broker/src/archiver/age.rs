@@ -15,7 +15,10 @@ impl Archiver {
     /// The last of the segments at a topic's start that are older than its time, unless the floor has passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
         let ages = self.log.expiry_clock.ages().ok()?;
-        let kept_ms = self.hours(topic).saturating_mul(HOUR_MS);
+        let kept_ms = self
+            .hours(topic)
+            .max(self.log.former_hours(topic))
+            .saturating_mul(HOUR_MS);
         let segments = self.archived.segments(topic);
         let last = segments
             .iter()

@@ -35,7 +35,7 @@ pub(super) struct Repair {
 }
 
 /// The segments among these objects, by topic. They have only what a name and a length say.
-pub(super) fn by_topic(objects: &[Object]) -> BTreeMap<String, Vec<Segment>> {
+fn by_topic(objects: &[Object]) -> BTreeMap<String, Vec<Segment>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for object in objects {
         if let Some((topic, segment)) = Segment::of_name(&object.name) {

@@ -49,7 +49,11 @@ pub(crate) fn changes_time(changes: &Attributes) -> bool {
 
 impl Catalog {
     fn shortening(&self, topic: &str, new_hours: i64) -> Option<Shortening> {
-        let old_hours = self.log.tables().kept_hours(&self.config.to_arc(), topic);
+        let old_hours = self
+            .log
+            .tables()
+            .kept_hours(&self.config.to_arc(), topic)
+            .max(self.log.former_hours(topic));
         (new_hours < old_hours && self.topics.contains(topic)).then(|| Shortening {
             topic: topic.to_owned(),
             old_hours,
@@ -88,8 +92,10 @@ impl Catalog {
                 && own_hours(&entry).is_none()
             {
                 tables.wanted_hours(&config, &entry)
-            } else {
+            } else if sets_log {
                 tables.kept_hours(&config, &topic)
+            } else {
+                return None;
             };
             self.shortening(&topic, hours)
         };

@@ -45,7 +45,7 @@ use slaves::Slaves;
 pub(crate) use complete::complete_from_exports;
 pub(crate) use copies::CopyRoom;
 pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
-pub(crate) use expiry_clock::{Ages, Corrections, ExpiryClock};
+pub(crate) use expiry_clock::ExpiryClock;
 pub(crate) use import::take_files;
 
 /// The log of a running broker.
@@ -79,7 +79,7 @@ impl Log {
             0
         };
         Self {
-            expiry_clock: ExpiryClock::open(&config.to_arc(), clock.clone(), store.clone()),
+            expiry_clock: ExpiryClock::open(config.clone(), clock.clone(), store.clone(), &journal),
             config,
             clock,
             store,

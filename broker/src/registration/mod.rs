@@ -302,7 +302,7 @@ impl Registrar {
         if refusal.is_none() {
             self.log
                 .expiry_clock
-                .note_name_server(&server, answer.time_ms);
+                .note_name_server(&server, answer.time_ms, &self.identity.address);
         }
         self.registration.note(&server, refusal);
         let registrar = self.clone();

@@ -8,8 +8,8 @@ use minimq_protocol::body::DataVersion;
 use minimq_store::backup::RESTORED;
 
 use crate::base::{Refusal, in_thread};
-use crate::log::{Ages, Log};
-use crate::state::{Change, Floor, Tenure, own_hours};
+use crate::log::Log;
+use crate::state::{Ages, Change, Floor, Tenure, own_hours};
 
 use super::{Retention, count_below};
 

@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Mutex, Refusal};
 use crate::catalog::Catalog;
 use crate::consume::positions::Positions;
-use crate::log::{Corrections, Log, PendingChange};
-use crate::state::{Change, Floor, Floors, TopicTable};
+use crate::log::{Log, PendingChange};
+use crate::state::{Change, Corrections, Floor, Floors, TopicTable};
 
 pub(crate) use expiry::{Tier, log_expiry};
 

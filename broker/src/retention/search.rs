@@ -7,8 +7,7 @@ use minimq_protocol::MessageView;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
 
 use crate::base::Refusal;
-use crate::log::Corrections;
-use crate::state::Floor;
+use crate::state::{Corrections, Floor};
 
 use super::Retention;
 

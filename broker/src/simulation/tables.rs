@@ -11,6 +11,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     let Tables {
         topics,
         floors,
+        expiry,
         archived,
         groups,
         account_quotas,
@@ -26,6 +27,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     let mut content = vec![
         format!("versions {:?} {:?}", topics.version(), groups.version()),
         format!("levels {:?}", delay.to_wrapper().offset_table),
+        format!("expiry {:?} {:?}", expiry.log_times(), expiry.corrections()),
         format!("ended {:?}", ended.ranges()),
     ];
     for topic in topics.snapshot().1 {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use minimq_archive::{QueueRange, Segment};
 
 use super::change::{Change, In, Out, PURGED};
+use super::expiry_terms::{self, ExpiryEdit};
 use super::floors::Floor;
 
 /// [`ArchiveEdit::Skipped`] and [`ArchiveEdit::Regained`] are written as [`ArchiveEdit::Deleted`] for a topic with this ending, which
@@ -78,16 +79,14 @@ impl ArchiveEdit {
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
         most_queues: usize,
-    ) -> Vec<Change> {
+    ) -> impl Iterator<Item = Change> {
         let parts = edits
             .into_iter()
-            .flat_map(|edit| edit.split(most_queues.div_ceil(2)));
-        parts
-            .map(|edit| Change::Archive {
-                topic: topic.to_owned(),
-                edit,
-            })
-            .collect()
+            .flat_map(move |edit| edit.split(most_queues.div_ceil(2)));
+        parts.map(|edit| Change::Archive {
+            topic: topic.to_owned(),
+            edit,
+        })
     }
 
     fn split(self, most: usize) -> Vec<Self> {
@@ -154,6 +153,12 @@ impl ArchiveEdit {
     pub(super) fn decode_change(read: &mut In<'_, '_>) -> Option<Change> {
         let mut topic = read.text()?;
         let mut edit = Self::decode(read)?;
+        if topic == expiry_terms::NAME
+            && let Self::Deleted(numbers) = &edit
+            && let Some(edit) = ExpiryEdit::of_numbers(numbers)
+        {
+            return Some(Change::Expiry(edit));
+        }
         if let Some(name) = topic.strip_suffix(LOST)
             && let Self::Deleted(numbers) = &edit
             && let [is_lost, queue_id, start, end] = numbers[..]

@@ -130,19 +130,21 @@ impl ArchivedTopic {
     }
 
     /// The edits that turn any entry into this one.
-    fn edits(self) -> impl Iterator<Item = ArchiveEdit> {
+    fn edits(self, most_queues: usize) -> impl Iterator<Item = ArchiveEdit> {
+        let parts = self.segments.chunks(most_queues.div_ceil(2));
+        let added = Vec::from_iter(parts.map(|part| ArchiveEdit::Added(part.to_vec())));
         [
             ArchiveEdit::Cleared,
             ArchiveEdit::Hours(self.hours),
             ArchiveEdit::Retired(self.retired.into_values().collect()),
             ArchiveEdit::Queues(self.queues.into_iter().collect()),
-            ArchiveEdit::Added(self.segments.to_vec()),
-            ArchiveEdit::Lost {
-                skipped_to: self.skipped_to,
-                total: self.lost,
-            },
         ]
         .into_iter()
+        .chain(added)
+        .chain([ArchiveEdit::Lost {
+            skipped_to: self.skipped_to,
+            total: self.lost,
+        }])
         .chain(Vec::from_iter(
             self.losses.ranges().map(ArchiveEdit::Skipped),
         ))
@@ -233,7 +235,7 @@ impl Archived {
         let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
         let topics = self.topics().into_iter().map(move |topic| {
             let entry = self.look(&topic, Clone::clone).unwrap_or_default();
-            ArchiveEdit::changes(&topic, entry.edits(), most_queues)
+            ArchiveEdit::changes(&topic, entry.edits(most_queues), most_queues).collect()
         });
         owner.flatten().chain(topics)
     }

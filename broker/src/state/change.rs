@@ -10,6 +10,7 @@ use minimq_protocol::body::{
 };
 
 use super::archive_change::{ArchiveEdit, Owner};
+use super::expiry_terms::{self, ExpiryEdit};
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
@@ -31,6 +32,7 @@ pub(crate) enum Change {
     TopicDeleted(DataVersion, String),
     /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
     Floor(String, Floor),
+    Expiry(ExpiryEdit),
     /// Expired messages come back: a topic's floor, and those of the named queues, are set to these values.
     FloorLowered(String, Floor),
     /// The archive's list changes for one topic.
@@ -143,6 +145,9 @@ impl Change {
             Self::Archive { topic, edit } => edit.encode(topic, &mut out),
             Self::ArchiveOwner(owner) => owner.encode(out.kind(25)),
             Self::Floor(topic, floor) => out.kind(23).floor(topic, floor),
+            Self::Expiry(edit) => {
+                ArchiveEdit::Deleted(edit.to_numbers()).encode(expiry_terms::NAME, &mut out)
+            }
             Self::FloorLowered(topic, floor) => out.kind(26).floor(topic, floor),
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),

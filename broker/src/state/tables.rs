@@ -12,6 +12,7 @@ use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
 use super::ended::Ended;
+use super::expiry_terms::ExpiryTerms;
 use super::finished_timers::FinishedTimers;
 use super::floors::Floors;
 use super::groups::GroupTable;
@@ -26,6 +27,7 @@ use super::topics::TopicTable;
 pub(crate) struct Tables {
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) floors: Arc<Floors>,
+    pub(crate) expiry: Arc<ExpiryTerms>,
     pub(crate) archived: Arc<Archived>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
@@ -45,6 +47,7 @@ impl Tables {
         Self {
             topics: Arc::default(),
             floors: Arc::default(),
+            expiry: Arc::default(),
             archived: Arc::default(),
             groups: Arc::default(),
             account_quotas: AccountQuotas::default(),
@@ -72,6 +75,7 @@ impl Tables {
                 self.received.forget_modes(None, Some(&topic));
             }
             Change::Floor(topic, floor) => self.floors.apply(topic, floor),
+            Change::Expiry(edit) => self.expiry.apply(edit),
             Change::FloorLowered(topic, floor) => self.floors.lower(topic, floor),
             Change::Archive { topic, edit } => self.archived.apply(&topic, edit),
             Change::ArchiveOwner(owner) => self.archived.set_owner(owner),
@@ -184,6 +188,7 @@ impl Tables {
         let deployed = std::iter::once_with(move || self.deployed.changes(part).collect());
         topics
             .chain(floors)
+            .chain(std::iter::once_with(|| self.expiry.changes()))
             .chain(self.archived.items(most_queues))
             .chain(groups)
             // These set offsets too. If a group has gone back to pulling, its own must come later.
@@ -233,6 +238,7 @@ impl Tables {
         // First, so that no topic is served without its filters.
         self.deployed.swap(&other.deployed);
         self.floors.swap(&other.floors);
+        self.expiry.swap(&other.expiry);
         self.archived.swap(&other.archived);
         self.topics.swap(&other.topics);
         self.groups.swap(&other.groups);

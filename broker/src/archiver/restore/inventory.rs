@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 
+use futures_util::TryStreamExt;
 use minimq_archive::{Note, Place, Segment};
 
-use crate::archiver::relist::by_topic;
 use crate::base::Refusal;
 
 pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
@@ -20,13 +21,16 @@ pub(super) struct StoredTopic {
 impl Inventory {
     pub(crate) async fn take(place: &Place) -> Result<Self, Refusal> {
         let failed = |error: io::Error| Refusal::error(error.to_string());
-        let objects = place.list("").await.map_err(failed)?;
         let mut topics = BTreeMap::<_, StoredTopic>::new();
-        for (topic, segments) in by_topic(&objects) {
-            topics.entry(topic).or_default().objects = segments;
-        }
-        for object in &objects {
-            if let Some(topic) = Note::topic_of(&object.name)
+        let mut objects = pin!(place.objects());
+        while let Some(object) = objects.try_next().await.map_err(failed)? {
+            if let Some((topic, segment)) = Segment::of_name(&object.name) {
+                let stored = topics.entry(topic.to_owned()).or_default();
+                stored.objects.push(Segment {
+                    length: object.length,
+                    ..segment
+                });
+            } else if let Some(topic) = Note::topic_of(&object.name)
                 && let Some(bytes) = place.get(&object.name).await.map_err(failed)?
                 && let Some(note) = Note::parse(&bytes)
             {

@@ -181,8 +181,14 @@ impl Archiver {
         self.restore_settings(plan)?;
         self.restore_list(plan)?;
         self.store.log_store().flush()?;
-        let mut lost = self.archived.segments(&plan.topic).to_vec();
-        lost.retain(|segment| !overlaps(&plan.segments, segment));
+        let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
+        let lost = Vec::from_iter(
+            self.archived
+                .segments(&plan.topic)
+                .iter()
+                .copied()
+                .filter(is_lost),
+        );
         self.refill(&plan.topic, &lost).await?;
         if plan.is_ahead {
             self.continue_queues(plan)?;
@@ -227,6 +233,7 @@ impl Archiver {
             ..
         } = plan;
         let mut writer = self.log.writer()?;
+        let most_queues = writer.most_queues();
         let mut entry = self.entry(topic);
         let mut outdated = entry.segments.to_vec();
         outdated.retain(|segment| segment.to <= note.gone_below || overlaps(segments, segment));
@@ -243,9 +250,8 @@ impl Archiver {
                 && !overlaps(&entry.segments, segment)
                 && !entry.retired.contains_key(&segment.mark)
         });
+        let queues = ArchiveEdit::Queues(entry.queues.into_iter().collect());
         let edits = [
-            ArchiveEdit::Queues(entry.queues.into_iter().collect()),
-            ArchiveEdit::Added(segments.clone()),
             ArchiveEdit::Added(lost),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
@@ -269,6 +275,12 @@ impl Archiver {
             topic,
             unlist(outdated)
                 .into_iter()
+                .chain([queues])
+                .chain(
+                    segments
+                        .chunks(most_queues)
+                        .map(|some| ArchiveEdit::Added(some.to_vec())),
+                )
                 .chain(edits)
                 .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;

@@ -98,12 +98,16 @@ impl Archiver {
     fn candidates(&self, plan: &Plan, mut objects: Vec<Segment>) -> Vec<Segment> {
         let note = &plan.note;
         let entry = self.entry(&plan.topic);
-        let present: HashSet<u64> = objects.iter().map(|object| object.mark).collect();
+        objects.sort_unstable_by_key(|object| object.mark);
         let kept = Vec::from_iter(
             entry
                 .segments
                 .iter()
-                .filter(|segment| present.contains(&segment.mark))
+                .filter(|segment| {
+                    objects
+                        .binary_search_by_key(&segment.mark, |object| object.mark)
+                        .is_ok()
+                })
                 .copied(),
         );
         let listed: HashSet<u64> = kept.iter().map(|segment| segment.mark).collect();
@@ -123,7 +127,7 @@ impl Archiver {
                 && !entry.retired.contains_key(&object.mark)
                 && (listed.contains(&object.mark) || !overlaps(&kept, object))
         });
-        objects.sort_by_key(|object| (-object.to, object.from));
+        objects.sort_unstable_by_key(|object| (-object.to, object.from, object.mark));
         objects
     }
 
@@ -134,6 +138,7 @@ impl Archiver {
         candidates: &[Segment],
         progress: &mut Progress<'_>,
     ) -> Result<(), Refusal> {
+        plan.segments.reserve_exact(candidates.len());
         for some in candidates.chunks(AT_ONCE) {
             for description in self.describe_some(&plan.topic, some).await? {
                 let queues = with_messages(&description);

@@ -1,6 +1,6 @@
 //! What a member remembers of its clock across a restart, and the text of that file.
 
-use super::ages::{Correction, Corrections};
+use crate::state::{Correction, Corrections};
 
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -8,6 +8,19 @@ pub(super) struct History {
     pub(super) seen_ms: i64,
     pub(super) step: Option<Step>,
     pub(super) corrections: Corrections,
+    /// The random number under which the journal has them.
+    pub(super) member: Option<i64>,
+    pub(super) boot: Option<Boot>,
+    /// `fileReservedTime`.
+    pub(super) log_hours: Option<i64>,
+}
+
+/// One run of the machine. Within it, the monotonic clock also measures a stop of the broker.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Boot {
+    pub(super) id: i64,
+    /// The trusted time at which the monotonic clock was 0.
+    pub(super) wall_ms: i64,
 }
 
 /// The steps of the wall clock since it was last trusted.
@@ -41,6 +54,12 @@ impl History {
                 step.log_offset, step.total_ms, step.lowest_ms
             );
         }
+        text.extend(self.member.map(|member| format!("member {member}\n")));
+        text.extend(
+            self.boot
+                .map(|boot| format!("boot {} {}\n", boot.id, boot.wall_ms)),
+        );
+        text.extend(self.log_hours.map(|hours| format!("hours {hours}\n")));
         // Last, so that a file that is cut short is noticed.
         text + &format!("seen {}\n", self.seen_ms)
     }
@@ -66,6 +85,9 @@ impl History {
                         lowest_ms,
                     });
                 }
+                ("member", Ok(&[member])) => history.member = Some(member),
+                ("boot", Ok(&[id, wall_ms])) => history.boot = Some(Boot { id, wall_ms }),
+                ("hours", Ok(&[hours])) => history.log_hours = Some(hours),
                 ("seen", Ok(&[seen_ms])) => return Ok(Self { seen_ms, ..history }),
                 _ => return Err(format!("the line {line:?} is not valid")),
             }

@@ -3,59 +3,89 @@
 //! | module | what |
 //! |---|---|
 //! | `watch` | compares the wall clock with the monotonic one, the name servers and the log |
-//! | `ages` | corrects the store times that a wrong clock has left |
 //! | `history` | what outlasts a restart |
+//! | `log_times` | the longer `fileReservedTime` of earlier masters |
+//! | `recording` | what outlasts a failover |
 
-mod ages;
 mod history;
+mod log_times;
+mod recording;
 mod watch;
 
+use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_common::system::read_proc;
 use minimq_store::Store;
 use minimq_store::internal::FileAges;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, SavedFile, in_thread, name_servers_of};
 use crate::config::BrokerConfig;
+use crate::log::journal::{Journal, StoreLog};
+use crate::state::{Ages, ExpiryEdit, ExpiryTerms, LogTime};
 
 use history::History;
-use watch::{Sample, Suspension, Watch};
-
-pub(crate) use ages::{Ages, Corrections};
+use log_times::{IMPLIED, KeyOrigin};
+use watch::{HOUR_MS, Sample, Suspension, Watch};
 
 const FILE: &str = "clock.txt";
 const TICK: Duration = Duration::from_secs(1);
 
 pub(crate) struct ExpiryClock {
+    config: Arc<Config<BrokerConfig>>,
     clock: Clock,
     store: Arc<Store>,
     file: SavedFile,
     watch: Mutex<Watch>,
+    terms: Arc<ExpiryTerms>,
+    key_origin: Mutex<KeyOrigin>,
 }
 
 impl ExpiryClock {
     /// Reads the history, and becomes the clock of the store's cleaner.
-    pub(super) fn open(config: &BrokerConfig, clock: Clock, store: Arc<Store>) -> Arc<Self> {
-        let file = SavedFile::new(&config.store.store_path_root_dir, FILE);
+    pub(super) fn open(
+        config: Arc<Config<BrokerConfig>>,
+        clock: Clock,
+        store: Arc<Store>,
+        journal: &Journal<StoreLog>,
+    ) -> Arc<Self> {
+        let keys = config.to_arc();
+        let file = SavedFile::new(&keys.store.store_path_root_dir, FILE);
         let history = file.read(History::parse).unwrap_or_else(|error| {
             tracing::error!(%error, "earlier steps of the wall clock are forgotten");
             None
         });
-        let has_name_servers = is_real(&clock) && !name_servers_of(config).is_empty();
+        let has_name_servers = is_real(&clock) && !name_servers_of(&keys).is_empty();
+        let terms = journal.tables().expiry.clone();
+        let hours = keys.store.file_reserved_time;
+        // For the first snapshot, which may come before the first tick.
+        if !journal.is_source() && hours != IMPLIED.hours && terms.log_times().is_empty() {
+            terms.apply(ExpiryEdit::LogTimes(vec![LogTime { hours, ..IMPLIED }]));
+        }
+        let key_origin = Mutex::new(KeyOrigin {
+            former_hours: history.as_ref().and_then(|history| history.log_hours),
+            began_as_slave: keys.is_slave(),
+            overridden: None,
+        });
         let watch = Mutex::new(Watch::new(
             history,
             sample(&clock, &store),
             has_name_servers,
+            boot_id(&clock),
         ));
         let opened = Arc::new(Self {
+            config,
             clock,
             store,
             file,
             watch,
+            terms,
+            key_origin,
         });
         opened
             .store
@@ -66,8 +96,41 @@ impl ExpiryClock {
 
     /// Checks the very reading that it returns, so no step can come between the check and its use.
     pub(crate) fn ages(&self) -> Result<Ages, Suspension> {
+        let recorded = self.terms.corrections();
         let mut watch = self.watch.lock();
-        watch.observe(sample(&self.clock, &self.store))
+        let mut ages = watch.observe(sample(&self.clock, &self.store))?;
+        for (member, corrections) in recorded {
+            if Some(member) != watch.history.member {
+                ages.include(corrections);
+            }
+        }
+        Ok(ages)
+    }
+
+    /// The times that bind this member.
+    fn log_times(&self) -> Vec<LogTime> {
+        let config = self.config.to_arc();
+        let recorded = self.terms.log_times();
+        let log = self.store.log();
+        let offsets = log.min_offset().get()..log.max_offset().get();
+        let mut origin = self.key_origin.lock();
+        // The same times may be requested again later.
+        origin.overridden.take_if(|times| *times != recorded);
+        if config.is_slave() {
+            origin.of_slave(&recorded)
+        } else {
+            origin.of_master(&recorded, config.store.file_reserved_time, offsets)
+        }
+    }
+
+    /// For how long the log at an offset is kept, if that is above `fileReservedTime`.
+    fn longer_hours(&self, offset: i64) -> Option<i64> {
+        let times = self
+            .log_times()
+            .into_iter()
+            .filter(|time| offset < time.below);
+        let hours = times.map(|time| time.hours).max()?;
+        (hours > self.config.get().store.file_reserved_time).then_some(hours)
     }
 
     /// Why nothing expires.
@@ -75,16 +138,19 @@ impl ExpiryClock {
         Some(self.ages().err()?.to_string())
     }
 
-    pub(crate) fn note_name_server(&self, server: &str, wall_ms: Option<i64>) {
+    pub(crate) fn note_name_server(&self, server: &str, wall_ms: Option<i64>, own_address: &str) {
         if is_real(&self.clock) {
-            self.watch
-                .lock()
-                .note_name_server(server, wall_ms, self.clock.read().monotonic_ms);
+            let now = self.clock.read();
+            let mut watch = self.watch.lock();
+            watch.note_name_server(server, wall_ms, now.monotonic_ms);
+            if wall_ms.is_some() && is_other_machine(server, own_address) {
+                watch.confirm_downtime(now);
+            }
         }
     }
 
     /// Logs suspensions and saves the history, until the broker stops.
-    pub(crate) async fn keep_watching(self: Arc<Self>, stopping: CancellationToken) {
+    async fn keep_watching(self: Arc<Self>, stopping: CancellationToken) {
         let mut saved = String::new();
         let mut was_suspended = false;
         loop {
@@ -99,6 +165,8 @@ impl ExpiryClock {
                 _ => {}
             }
             was_suspended = trouble.is_some();
+            let hours = self.config.get().store.file_reserved_time;
+            self.watch.lock().history.log_hours = Some(hours);
             let text = self.watch.lock().history.to_text();
             if text != saved {
                 saved.clone_from(&text);
@@ -115,13 +183,38 @@ impl ExpiryClock {
 
 impl FileAges for ExpiryClock {
     fn age_ms(&self, offsets: Range<i64>, modified_ms: i64) -> Option<i64> {
-        Some(self.ages().ok()?.age_ms(offsets, modified_ms))
+        let kept_ms = self
+            .longer_hours(offsets.start)
+            .unwrap_or(0)
+            .saturating_mul(HOUR_MS);
+        let age_ms = self.ages().ok()?.age_ms(offsets, modified_ms);
+        // The cleaner knows only the key, and keeps a file without an age.
+        (!(0..kept_ms).contains(&age_ms)).then_some(age_ms)
     }
 }
 
 /// Name servers always have the machine's clock, which says nothing about a manual one.
 fn is_real(clock: &Clock) -> bool {
     clock.manual_ms().is_none()
+}
+
+/// Changes when the monotonic clock begins again. `None` if the system does not tell.
+fn boot_id(clock: &Clock) -> Option<i64> {
+    if !is_real(clock) {
+        return Some(0);
+    }
+    let id = read_proc("sys/kernel/random/boot_id").ok()?;
+    i64::from_str_radix(id.split('-').next()?, 16).ok()
+}
+
+fn is_other_machine(address: &str, own_address: &str) -> bool {
+    let [host, own_host] = [address, own_address].map(|address| {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        host.trim_matches(['[', ']'])
+    });
+    host != own_host
+        && host != "localhost"
+        && !host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 fn sample(clock: &Clock, store: &Store) -> Sample {

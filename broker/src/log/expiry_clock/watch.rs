@@ -5,11 +5,12 @@ use std::fmt;
 
 use minimq_common::clock::ClockReading;
 
-use super::ages::{Ages, Correction};
-use super::history::{History, Step};
+use crate::state::{Ages, Correction, Corrections, ExpiryEdit};
+
+use super::history::{Boot, History, Step};
 
 const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
+pub(super) const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 /// Smaller steps and differences matter little to times of whole hours.
 const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
@@ -78,10 +79,20 @@ pub(super) struct Watch {
     highest_stored_ms: i64,
     /// Whether the last record is dated before earlier ones.
     is_backdated: bool,
+    boot_id: Option<i64>,
+    /// The correction for a stop that no monotonic clock has measured.
+    unconfirmed: Option<Correction>,
+    /// The end of the journal's last record with this member's corrections.
+    pub(super) recorded_end: i64,
 }
 
 impl Watch {
-    pub(super) fn new(history: Option<History>, now: Sample, has_name_servers: bool) -> Self {
+    pub(super) fn new(
+        history: Option<History>,
+        now: Sample,
+        has_name_servers: bool,
+        boot_id: Option<i64>,
+    ) -> Self {
         let downtime_ms = history
             .as_ref()
             .map(|history| now.clock.wall_ms.saturating_sub(history.seen_ms));
@@ -99,15 +110,98 @@ impl Watch {
                 && unwatched_ms > SHORT_DOWNTIME_MS,
             highest_stored_ms: now.stored_ms,
             is_backdated: false,
+            boot_id,
+            unconfirmed: None,
+            recorded_end: 0,
         };
-        // A clock that was in doubt may have been corrected during the stop.
-        if let Some(downtime_ms) = downtime_ms
-            && (watch.history.step.is_some()
-                || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms))
-        {
-            watch.note_step(downtime_ms, now.clock);
+        if let Some(downtime_ms) = downtime_ms {
+            watch.note_downtime(downtime_ms, now);
         }
         watch
+    }
+
+    fn note_downtime(&mut self, downtime_ms: i64, now: Sample) {
+        // A clock that was in doubt may have been corrected during the stop.
+        if self.history.step.is_some() || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms)
+        {
+            self.note_step(downtime_ms, now.clock);
+        } else if let Some(boot) = self.same_boot() {
+            let step_ms = (now.clock.wall_ms - now.clock.monotonic_ms).saturating_sub(boot.wall_ms);
+            if step_ms > TOLERANCE_MS {
+                self.note_step(step_ms, now.clock);
+            }
+        } else if downtime_ms > SHORT_DOWNTIME_MS {
+            // An earlier start that never came to trust its clock has left one for the same stop.
+            let seen_ms = self.history.seen_ms;
+            let corrections = &mut self.history.corrections;
+            corrections
+                .0
+                .pop_if(|last| last.latest_ms.saturating_sub(last.behind_ms) == seen_ms);
+            let correction = Correction {
+                offsets: 0..now.log_end,
+                behind_ms: downtime_ms,
+                latest_ms: now.clock.wall_ms,
+            };
+            corrections.add(correction.clone());
+            self.unconfirmed = Some(correction);
+        }
+    }
+
+    /// A name server with a clock of its own has told its time. If the clocks agree, the stop was as long as it seemed.
+    pub(super) fn confirm_downtime(&mut self, now: ClockReading) {
+        if self.skew_ms(now).is_none()
+            && let Some(stop) = self.unconfirmed.take()
+        {
+            let corrections = &mut self.history.corrections.0;
+            corrections
+                .retain(|other| other.offsets != stop.offsets || other.behind_ms != stop.behind_ms);
+        }
+    }
+
+    fn same_boot(&self) -> Option<Boot> {
+        self.history
+            .boot
+            .filter(|boot| Some(boot.id) == self.boot_id)
+    }
+
+    fn note_boot(&mut self, now: ClockReading) {
+        let wall_ms = self.latest_ms(now).saturating_sub(now.monotonic_ms);
+        // Each change rewrites the file.
+        if self
+            .same_boot()
+            .is_none_or(|boot| boot.wall_ms.abs_diff(wall_ms) > MINUTE_MS as u64)
+        {
+            self.history.boot = self.boot_id.map(|id| Boot { id, wall_ms });
+        }
+    }
+
+    /// The time of the name servers if the wall clock is behind them, else its own.
+    fn latest_ms(&self, now: ClockReading) -> i64 {
+        now.wall_ms
+            .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
+    }
+
+    /// The edit that gives the journal this member's corrections, unless it has them.
+    pub(super) fn unrecorded(
+        &mut self,
+        mut recorded: BTreeMap<i64, Corrections>,
+    ) -> Option<ExpiryEdit> {
+        let History {
+            corrections,
+            member,
+            ..
+        } = &mut self.history;
+        let recorded = member
+            .and_then(|member| recorded.remove(&member))
+            .unwrap_or_default();
+        // While the clock is behind, each record extends the last correction, and would so ask for the next record.
+        let is_echo = self.is_backdated
+            && self.last.log_end == self.recorded_end
+            && recorded.0.len() == corrections.0.len();
+        (recorded != *corrections && !is_echo).then(|| ExpiryEdit::Corrections {
+            member: *member.get_or_insert_with(|| fastrand::i64(0..)),
+            corrections: corrections.clone(),
+        })
     }
 
     pub(super) fn observe(&mut self, now: Sample) -> Result<Ages, Suspension> {
@@ -128,6 +222,9 @@ impl Watch {
         let unsaved_ms = now.clock.wall_ms.saturating_sub(self.history.seen_ms);
         if save_period_ms.is_some_and(|period_ms| !(0..period_ms).contains(&unsaved_ms)) {
             self.history.seen_ms = now.clock.wall_ms;
+        }
+        if suspension.is_none() {
+            self.note_boot(now.clock);
         }
         match suspension {
             Some(suspension) => Err(suspension),
@@ -231,10 +328,7 @@ impl Watch {
 
     /// Store times that fall show a master whose clock is behind, also to its slaves.
     fn note_records(&mut self, now: Sample) {
-        let latest_ms = now
-            .clock
-            .wall_ms
-            .saturating_sub(self.skew_ms(now.clock).unwrap_or(0).min(0));
+        let latest_ms = self.latest_ms(now.clock);
         // Else every late record would seem backdated after one from the future.
         self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms).min(latest_ms);
         if now.log_end <= self.last.log_end {
@@ -287,13 +381,14 @@ mod tests {
             Some(History::parse(watch.history.to_text().as_bytes()).unwrap()),
             now,
             true,
+            None,
         )
     }
 
     #[test]
     fn after_a_long_stop_most_name_servers_must_confirm_the_clock() {
         let now = on_day(30);
-        let mut watch = Watch::new(None, on_day(0), true);
+        let mut watch = Watch::new(None, on_day(0), true, None);
         for _ in 0..2 {
             watch = restart(&watch, now);
             assert_eq!(watch.observe(now).err(), Some(Suspension::AwaitsNameServer));
@@ -304,13 +399,30 @@ mod tests {
             watch.observe(now).err(),
             Some(Suspension::AheadOfNameServers { by_ms: 30 * DAY_MS })
         );
+        watch.confirm_downtime(now.clock);
         watch.note_name_server("c", Some(30 * DAY_MS), 0);
+        assert_eq!(
+            watch.observe(now).unwrap().age_ms(0..1, -7),
+            7,
+            "they may share this machine's clock"
+        );
+        watch.confirm_downtime(now.clock);
         assert_eq!(watch.observe(now).unwrap().age_ms(0..1, 0), 30 * DAY_MS);
     }
 
     #[test]
+    fn a_reboot_with_a_later_clock_is_no_age_without_a_name_server() {
+        let mut watch = Watch::new(None, on_day(0), false, Some(1));
+        for (day, boot_id) in [(0, 1), (30, 2), (30, 2), (40, 3)] {
+            let history = History::parse(watch.history.to_text().as_bytes()).ok();
+            watch = Watch::new(history, on_day(day), false, Some(boot_id));
+            assert_eq!(watch.observe(on_day(day)).unwrap().age_ms(0..1, -7), 7);
+        }
+    }
+
+    #[test]
     fn a_step_to_the_time_of_the_name_servers_is_trusted_at_once_and_is_no_age() {
-        let mut watch = Watch::new(None, on_day(0), true);
+        let mut watch = Watch::new(None, on_day(0), true, None);
         watch.note_name_server("a", Some(900 * DAY_MS), 0);
         assert_eq!(watch.observe(on_day(900)).unwrap().age_ms(0..1, -7), 7);
     }
@@ -321,7 +433,7 @@ mod tests {
             stored_ms: 900 * DAY_MS,
             ..on_day(0)
         };
-        let mut watch = Watch::new(None, now, false);
+        let mut watch = Watch::new(None, now, false, None);
         assert!(watch.observe(now).is_ok());
         now.clock = ClockReading {
             wall_ms: DAY_MS,
@@ -334,7 +446,7 @@ mod tests {
 
     #[test]
     fn many_steps_take_little_room_and_are_no_age() {
-        let mut watch = Watch::new(None, on_day(0), false);
+        let mut watch = Watch::new(None, on_day(0), false, None);
         for hour in 1..=400 {
             let mut now = on_day((hour + 1) / 2);
             now.clock.wall_ms += hour * HOUR_MS;

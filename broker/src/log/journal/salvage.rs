@@ -134,6 +134,7 @@ fn subject(change: &Change) -> String {
         Change::Floor(topic, _) | Change::FloorLowered(topic, _) => {
             format!("the expiry or purge of messages of topic {topic:?}")
         }
+        Change::Expiry(_) => "the fileReservedTime or the clock of a master".to_owned(),
         Change::Group(_, group) => format!("the settings of group {:?}", group.group_name),
         Change::GroupDeleted(_, group) => format!("the deletion of group {group:?}"),
         Change::AccountQuota { account, .. } => format!("the quotas of account {account:?}"),

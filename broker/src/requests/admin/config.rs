@@ -126,6 +126,12 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
         );
     }
     apply(broker);
+    if wanted
+        .entries()
+        .any(|entry| entry.key.trim() == "fileReservedTime")
+    {
+        broker.log.note_requested_time();
+    }
     if ["brokerIP1", "listenPort", "brokerPermission"]
         .into_iter()
         .any(|key| update.changed(key))

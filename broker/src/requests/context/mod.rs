@@ -113,7 +113,7 @@ impl PendingResponse {
         }
         durable?;
         if let Some(removal) = self.removal {
-            Box::pin(removal.until_noted(&broker.archiver)).await?;
+            return Box::pin(removal.until_noted(&broker.archiver, self.answer)).await;
         }
         Ok(self.answer)
     }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::Command;
+
 use crate::archiver::Archiver;
 use crate::base::Refusal;
 
@@ -16,18 +18,26 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    pub(super) async fn until_noted(self, archiver: &Arc<Archiver>) -> Result<(), Refusal> {
+    pub(super) async fn until_noted(
+        self,
+        archiver: &Arc<Archiver>,
+        answer: Command,
+    ) -> Result<Command, Refusal> {
         match self {
             Self::Purge { topic } => {
                 let noted = archiver.note_removal(&topic, PURGE_TIMEOUT).await;
-                noted.map_err(|cause| Refusal::error(warning(&topic, &cause)))
+                noted
+                    .map(|()| answer)
+                    .map_err(|cause| Refusal::error(warning(&topic, &cause)))
             }
             // Tools stop at an error, and would leave the topic at the other brokers and the name servers.
             Self::Deletion { topic } => {
                 if let Err(cause) = archiver.note_removal(&topic, DELETION_TIMEOUT).await {
-                    tracing::warn!("{}", warning(&topic, &cause));
+                    let warning = warning(&topic, &cause);
+                    tracing::warn!("{warning}");
+                    return Ok(answer.with_remark(warning));
                 }
-                Ok(())
+                Ok(answer)
             }
         }
     }

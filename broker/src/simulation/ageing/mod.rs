@@ -37,8 +37,6 @@ struct Ageing<'w> {
     model: Lifetimes,
     /// No clock has been further behind.
     max_behind_ms: i64,
-    /// Some store times are too early. A new member would not know that: see the limits in `docs/expiry.md`.
-    needs_corrections: bool,
 }
 
 pub(super) fn run(world: &mut World, index: usize) {
@@ -49,7 +47,6 @@ pub(super) fn run(world: &mut World, index: usize) {
         index,
         model: Lifetimes::default(),
         max_behind_ms: 0,
-        needs_corrections: false,
     };
     ageing.begin(if uses_archive {
         ARCHIVED_HOURS
@@ -125,7 +122,7 @@ impl Ageing<'_> {
     fn disturb(&mut self) {
         match self.rng.u8(..4) {
             0 => faults::hand_over(self.set()),
-            1 if !self.needs_corrections => faults::replace_member(self.set()),
+            1 => faults::replace_member(self.set()),
             _ => faults::kill(self.set()),
         }
         faults::mend_all(self.set());

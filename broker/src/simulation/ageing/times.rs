@@ -52,7 +52,6 @@ impl Ageing<'_> {
             return;
         };
         let by_ms = self.long_step_ms() * self.rng.choice([1, 1, -1]).unwrap();
-        self.needs_corrections = true;
         self.step(host, by_ms);
         if self.rng.bool() {
             self.send();
@@ -73,7 +72,6 @@ impl Ageing<'_> {
     pub(super) fn step_all_clocks(&mut self) {
         self.upload();
         let by_ms = self.long_step_ms();
-        self.needs_corrections = true;
         (0..self.set().hosts.len()).for_each(|host| self.step(host, by_ms));
         self.let_brokers_notice();
         self.elapse(2 * HOUR_MS);

@@ -1,11 +1,13 @@
 //! A wrong wall clock removes nothing.
 
 use minimq_protocol::header::TROUBLE;
+use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
 use super::super::timers::DAY;
 use super::members::until_copied;
+use super::owners::backup_of;
 use super::*;
 
 const YEARS: i64 = 730 * DAY;
@@ -29,7 +31,7 @@ pub(super) async fn expiry_round(site: &Site, broker: &Harness) {
     until_async("a deletion", async || !has_objects()).await;
 }
 
-/// Restarts a broker, which then knows as little of its log's dates as a member that has copied it later.
+/// Restarts a broker, which loses the corrections that the journal does not have yet.
 async fn without_corrections(site: &Site, broker: Harness) -> Harness {
     let forget = |config: &std::path::Path| {
         let history = format!("seen {}", site.time.environment.clock.now_ms());
@@ -38,7 +40,7 @@ async fn without_corrections(site: &Site, broker: Harness) -> Harness {
     broker.restart_after(forget).await
 }
 
-fn is_a_log_file_due(broker: &Harness) -> bool {
+pub(super) fn is_a_log_file_due(broker: &Harness) -> bool {
     let cleaner = broker.broker.store.cleaner();
     cleaner.clean_now();
     tokio::task::block_in_place(|| cleaner.round()).log_files > 0
@@ -69,23 +71,23 @@ async fn a_step_suspends_expiry_in_the_archive_until_it_is_undone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_that_stays_is_no_age_for_messages_or_log_files() {
-    for is_running in [true, false] {
+    for (is_running, days) in [(true, 730), (false, 730), (false, 10)] {
         let site = Site::new();
         let mut broker = site.broker(&[LOCAL]).await;
         done(&broker, set_topic("T", "+reserve.time=2")).await;
         send(&broker, 0..2).await;
         fill(&broker).await;
         if is_running {
-            site.time.manual.step_ms(YEARS);
+            site.time.manual.step_ms(days * DAY);
         } else {
             broker = broker
-                .restart_after(|_| site.time.manual.step_ms(YEARS))
+                .restart_after(|_| site.time.manual.step_ms(days * DAY))
                 .await;
         }
         refused(
             &broker,
             Command::request(request::DELETE_EXPIRED_COMMITLOG),
-            "forward by 730 days",
+            &format!("forward by {days} days"),
         )
         .await;
         assert!(!is_a_log_file_due(&broker));
@@ -197,4 +199,41 @@ async fn without_corrections_expiry_stops_at_young_messages_before_early_dates()
         assert!(numbers(&broker, "T").await.is_empty());
         broker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_member_and_a_backup_have_the_corrections_of_the_master() {
+    let (_server, name_server) = NameServer::default().start();
+    let site = Site::new();
+    let master = site.broker(&[LOCAL, &name_server]).await;
+    done(&master, set_topic("T", "+reserve.time=10")).await;
+    send(&master, 0..2).await;
+    fill(&master).await;
+    site.time.manual.step_ms(YEARS);
+    assert!(is_suspended(&master).await);
+    let before = newest(&master, JOURNAL_TOPIC).await;
+    site.pass_hours(1);
+    until_async("the record", async || {
+        newest(&master, JOURNAL_TOPIC).await != before
+    })
+    .await;
+
+    let folder = backup_of(&master);
+    for name in ["clock.txt", "clock.txt.bak"] {
+        let _ = std::fs::remove_file(folder.path().join("store/config").join(name));
+    }
+    let copy = site.time.broker_in(folder, &[FILES]).await;
+    let slave = site
+        .broker(&[LOCAL, SLAVE[0], SLAVE[1], &name_server])
+        .await;
+    until_copied(&slave, &master).await;
+    master.stop().await;
+    assert_eq!(elect(&slave, true).await.code, 0);
+    for (hours, left) in [(8, 2), (2, 0)] {
+        site.pass_hours(hours);
+        assert_eq!(numbers(&slave, "T").await.len(), left);
+        assert_eq!(numbers(&copy, "T").await.len(), left);
+    }
+    slave.stop().await;
+    copy.stop().await;
 }

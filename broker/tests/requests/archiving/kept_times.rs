@@ -6,7 +6,7 @@ use super::super::copies::{NameServer, SLAVE};
 use super::super::journal::{commit, set_group};
 use super::super::promotion::elect;
 use super::super::receiving::pop;
-use super::clocks::expiry_round;
+use super::clocks::{expiry_round, is_a_log_file_due};
 use super::members::until_copied;
 use super::restores::restored;
 use super::*;
@@ -153,4 +153,52 @@ async fn restored_dead_letters_still_follow_their_key() {
     assert_eq!(hours_of(&broker, "%DLQ%G").await, 200);
     assert_eq!(numbers(&broker, "%DLQ%G").await, [0]);
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_keeps_its_time_under_a_new_master_until_a_request_lowers_it() {
+    const SHORT: &str = "fileReservedTime=10";
+    for (long, is_requested) in [
+        ("fileReservedTime=72", false),
+        ("fileReservedTime=90", false),
+        ("fileReservedTime=90", true),
+    ] {
+        let (_server, name_server) = NameServer::default().start();
+        let site = Site::new();
+        let master = site
+            .broker(&[&name_server, if is_requested { SHORT } else { long }])
+            .await;
+        let slave = site
+            .broker(&[SLAVE[0], SLAVE[1], &name_server, SHORT])
+            .await;
+        send(&master, 0..1).await;
+        until_async("the slave", async || end(&slave) == end(&master)).await;
+        if is_requested {
+            done(&master, set_key(long)).await;
+        }
+        fill(&master).await;
+        until_copied(&slave, &master).await;
+        if is_requested {
+            site.pass_hours(20);
+            assert!(!is_a_log_file_due(&slave));
+        }
+        master.stop().await;
+        assert_eq!(elect(&slave, true).await.code, 0);
+        site.pass_hours(20);
+        assert!(!is_a_log_file_due(&slave));
+        let broker = slave.restart().await;
+        assert!(!is_a_log_file_due(&broker));
+
+        let preview = broker
+            .call(Command::request(request::PREVIEW_EXPIRY).with_body(SHORT))
+            .await;
+        assert!(long.ends_with(preview.ext.get("oldHours").unwrap()));
+        if is_requested {
+            site.pass_hours(51);
+        } else {
+            done(&broker, set_key(SHORT)).await;
+        }
+        clean(&broker, 0).await;
+        broker.stop().await;
+    }
 }

@@ -224,7 +224,13 @@ async fn a_deletion_during_an_outage_holds_if_the_backup_knows_of_it() {
         let lost = site.broker_with_archive(&[]).await;
         site.until_noted("queue 0 0 3").await;
         site.objects.set(Condition::Failing);
-        done(&lost, delete_topic("T")).await;
+        let answer = lost.call(delete_topic("T")).await;
+        assert!(
+            answer.code == 0
+                && answer
+                    .remark()
+                    .contains("the archive does not know that yet")
+        );
         if is_made_again {
             done(&lost, set_topic("T", MONTH)).await;
             send(&lost, 10..11).await;

@@ -4,20 +4,22 @@ use std::ops::Range;
 
 /// Beyond this number, the oldest corrections are merged.
 const MAX_CORRECTIONS: usize = 64;
+/// A correction from further in the future was made for a clock that this member does not have.
+const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 /// A part of the log that is younger than its store times say.
-#[derive(Clone, Debug)]
-pub(super) struct Correction {
-    pub(super) offsets: Range<i64>,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Correction {
+    pub(crate) offsets: Range<i64>,
     /// By how much the store times may be too early.
-    pub(super) behind_ms: i64,
+    pub(crate) behind_ms: i64,
     /// All of it was stored by this time.
-    pub(super) latest_ms: i64,
+    pub(crate) latest_ms: i64,
 }
 
 /// The corrections of a log, the oldest first. None makes a message older.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Corrections(pub(super) Vec<Correction>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Corrections(pub(crate) Vec<Correction>);
 
 impl Corrections {
     pub(crate) fn is_empty(&self) -> bool {
@@ -39,7 +41,7 @@ impl Corrections {
             })
     }
 
-    pub(super) fn add(&mut self, correction: Correction) {
+    pub(crate) fn add(&mut self, correction: Correction) {
         if !correction.offsets.is_empty() {
             self.0.push(correction);
         }
@@ -61,6 +63,19 @@ pub(crate) struct Ages {
 }
 
 impl Ages {
+    /// Also applies another member's corrections. A step that both have seen counts twice, but never beyond its own time.
+    pub(crate) fn include(&mut self, others: Corrections) {
+        let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
+        let all = &mut self.corrections.0;
+        all.extend(
+            others
+                .0
+                .into_iter()
+                .filter(|other| other.latest_ms <= limit_ms),
+        );
+        all.sort_by_key(|correction| correction.latest_ms);
+    }
+
     /// The least age of a store time in this part of the log.
     pub(crate) fn age_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
         self.now_ms
