@@ -14,8 +14,10 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         expiry,
         archived,
         groups,
+        catalog,
         account_quotas,
         offsets,
+        late_starts,
         locks,
         delay,
         ended,
@@ -48,7 +50,9 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     content.extend(offsets.all().map(|offsets| format!("offsets {offsets:?}")));
     let changes = archived
         .items(usize::MAX)
+        .chain(catalog.items())
         .chain(account_quotas.items())
+        .chain(late_starts.items())
         .chain(received.items(usize::MAX))
         .flatten()
         .chain(timers.changes())
