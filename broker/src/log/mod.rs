@@ -48,7 +48,7 @@ pub(crate) use catch_up::{CatchUp, Phase};
 pub(crate) use complete::complete_from_exports;
 pub(crate) use copies::CopyRoom;
 pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
-pub(crate) use expiry_clock::{Ages, Corrections, ExpiryClock};
+pub(crate) use expiry_clock::ExpiryClock;
 pub(crate) use import::take_files;
 
 /// The log of a running broker.
@@ -83,7 +83,7 @@ impl Log {
             0
         };
         Self {
-            expiry_clock: ExpiryClock::open(&config.to_arc(), clock.clone(), store.clone()),
+            expiry_clock: ExpiryClock::open(config.clone(), clock.clone(), store.clone(), &journal),
             config,
             clock,
             store,
