@@ -2,5 +2,8 @@
 
 mod commands;
 mod embedded;
+mod filters;
 pub(crate) mod fixture;
 mod joining;
+mod probes;
+mod users;

@@ -248,6 +248,10 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (Command::request(GET_SYSTEM_TOPIC_LIST_FROM_BROKER), 0),
         (Command::request(GET_BROKER_HA_STATUS), 0),
+        (Command::request(GET_CATALOG_STANDING), 0),
+        // It has no name server.
+        (Command::request(GET_SET_SETTINGS), 1),
+        (Command::request(JOIN_CATALOG), 1),
         (Command::request(GET_DAMAGED_RECORDS), 0),
         (Command::request(GET_MIXED_SUBSCRIPTIONS), 0),
         (Command::request(GET_HELD_PULLS), 0),
@@ -428,6 +432,7 @@ async fn the_table_names_every_code_that_is_served() {
         ]
         .contains(code)
             || (100..=106).contains(code)
+            || (READ_CATALOG..=GET_CATALOG_STATUS).contains(code)
             || [205, 206, 216, 217, 218, 219, 224].contains(code);
         assert_ne!(
             known.contains(code) || *code == END_TRANSACTION,
