@@ -5,28 +5,31 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `name_servers` | how the catalog is reached |
-//! | `follow` | the task that polls it, and the wait after a start or a failover |
+//! | `follow` | the task that polls the catalog, and the wait after a start or a failover |
 //! | `standing` | whether this set may obey what it has read |
 //! | `apply` | writes entries and their effects to the journal |
 //! | `change` | proposes changes |
 //! | `join` | a set hands in its settings, and becomes a member |
 //! | `report` | what operators are told |
 //! | `kinds` | leads from each kind of entry to its module |
-//! | `topics`, `topic_changes`, `marks`, `groups` | the effects of these kinds, and their requests |
+//! | `topics`, `topic_changes`, `marks`, `groups`, `users`, `quotas`, `filters` | the effects of these kinds, and their requests |
+//! | `modules` | fetches the modules of filters from other sets |
 
 mod apply;
 mod change;
+mod filters;
 mod follow;
 mod groups;
 mod join;
 mod kinds;
 mod marks;
-mod name_servers;
+mod modules;
+mod quotas;
 mod report;
 mod standing;
 mod topic_changes;
 mod topics;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +57,6 @@ use crate::quota::Quotas;
 use crate::state::CatalogCopy;
 
 pub(crate) use change::Sender;
-pub(crate) use name_servers::catalog_client;
 
 /// Follows and changes the catalog.
 pub(crate) struct Cluster {
@@ -104,6 +106,10 @@ pub(crate) struct View {
     /// Why entries are not fully applied, by key.
     pending: BTreeMap<String, String>,
     failure: Option<Failure>,
+    /// Why what this master has to tell about its users is not in the catalog.
+    unproposed_users: Option<String>,
+    /// Why this master lacks the module of a filter.
+    missing_module: Option<String>,
 }
 
 #[derive(Clone, PartialEq)]
