@@ -1,7 +1,11 @@
 //! What the other commands and the console do in a cluster that has a catalog.
 
+use minimq_client::internal::catalog_client;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::internal::catalog::map::Read;
 
 use super::fixture::{Account, Setup, TestCluster};
 use super::joining::{assert_says, send_one, setting, stored_messages};
@@ -20,7 +24,7 @@ fn queues(cluster: &TestCluster, topic: &str) -> String {
 
 #[test]
 fn changes_are_made_once_and_reach_a_set_that_is_down() {
-    let mut cluster = Setup::sets("ab").users().start();
+    let mut cluster = Setup::sets("ab").users().filter_servers().start();
     for line in [
         "topic create Weighted --queues 2",
         "topic alter Weighted -b broker-b --queues 5",
@@ -63,7 +67,7 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
         "filterDeploy all all.wat",
         "filterAttach all -g billing -t Orders",
         "apply -f cluster.yaml",
-        "importMetadata -c DefaultCluster -f metadata.json",
+        "importMetadata -c DefaultCluster metadata.json",
     ] {
         let run = cluster.run(line);
         assert!(
@@ -199,6 +203,23 @@ fn sets_that_serve_without_a_change_are_named() {
     );
 }
 
+/// Skips the waits of `broker drain` and `broker retire`.
+async fn set_state(cluster: &TestCluster, set: &str, state: SetState) {
+    let client = cluster.client().await;
+    let catalog = catalog_client(&client.admin(), "DefaultCluster");
+    let mut content = Content::default();
+    content.update(catalog.read(&Read::default()).await.unwrap());
+    let mut edits = Edits::default();
+    edits.set(
+        set,
+        &SetEntry {
+            state,
+            ..SetEntry::default()
+        },
+    );
+    catalog.propose(&content.proposals(edits)[0]).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
     let mut cluster = Setup::sets("").start_without_catalog();
@@ -211,9 +232,8 @@ async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
     cluster.ok("cluster init");
     let console = Console::start(&cluster.name_servers(), &[]);
     console.says("/", "broker-c active member").await;
-    cluster.ok("broker drain broker-b --route-wait 1s");
-    cluster.ok("broker drain broker-c --route-wait 1s");
-    cluster.ok("broker retire broker-c");
+    set_state(&cluster, "broker-b", SetState::Draining).await;
+    set_state(&cluster, "broker-c", SetState::Retired).await;
     cluster.settle();
     cluster.stop("c");
 
@@ -244,7 +264,8 @@ async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
         ],
     );
     assert!(!page.contains("MISSING"), "{page}");
-    assert!(!cluster.ok("clusterDiagnose").contains("broker-c"));
+    let diagnosis = cluster.ok("clusterDiagnose");
+    assert!(!diagnosis.contains("broker-c"), "{diagnosis}");
 
     cluster.stop("b");
     WAIT.until("the diagnosis", || {

@@ -215,7 +215,7 @@ fn changes_during_init_reach_the_catalog() {
 
 #[test]
 fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
-    let mut cluster = Setup::sets("ab").users().start();
+    let mut cluster = Setup::sets("ab").three_name_servers().users().start();
     cluster.ok("topic create Orders --set send.rate=100");
     cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
     send_one(&cluster, "Orders", "broker-a");
@@ -225,9 +225,14 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     cluster.ok("deleteUser -c DefaultCluster -u alice");
     send_one(&cluster, "Late", "broker-b");
     cluster.stop("b");
-    cluster.stop("n0");
-    cluster.wipe("n0");
-    cluster.start("n0");
+    let name_servers = ["n0", "n1", "n2"];
+    for name in name_servers {
+        cluster.kill(name);
+        cluster.wipe(name);
+    }
+    for name in name_servers {
+        cluster.start(name);
+    }
     cluster.start("a");
 
     assert_says(&cluster.fails("cluster init", 3), &["--without broker-b"]);

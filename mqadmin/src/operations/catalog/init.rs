@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use minimq_common::acl::internal::CatalogUsers;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Version};
@@ -322,19 +323,12 @@ impl Survey {
         })
     }
 
-    /// What the name servers have left, if that is newer than this version.
-    fn catalog_after(&self, version: Option<&Version>) -> Option<Values> {
-        let catalog = self
-            .catalog
-            .as_ref()
-            .filter(|catalog| catalog.version.revision > revision_of(version))?;
-        Some(values_of(catalog.entries.values()))
-    }
-
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
-        let (source, mut values) = match self.catalog_after(newest.applied()) {
-            Some(values) => ("the name servers", values),
-            None => (newest.name(), values_of(&newest.settings.copy)),
+        let (source, mut values) = match &self.catalog {
+            Some(left) if left.version.revision > revision_of(newest.applied()) => {
+                ("the name servers", values_of(left.entries.values()))
+            }
+            _ => (newest.name(), values_of(&newest.settings.copy)),
         };
         // Nobody can tell any more which messages a mark was meant for.
         values.retain(|key, _| {
@@ -366,14 +360,22 @@ impl Survey {
         let newest = with_users
             .max_by_key(|set| revision_of(set.settings.users_version.as_ref()))
             .map(|set| &set.settings);
-        let values =
-            self.catalog_after(newest.and_then(|settings| settings.users_version.as_ref()));
-        let mut values = values
-            .or_else(|| Some(newest?.own.clone()))
-            .unwrap_or_default();
-        values.retain(|key, _| matches!(Kind::split(key), Some((Kind::User, _))));
+        let of_set = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
+        let mut values = match &self.catalog {
+            Some(left) if CatalogUsers::last_change(left) > Some(of_set) => {
+                values_of(left.entries.values())
+            }
+            _ => newest
+                .map(|settings| settings.own.clone())
+                .unwrap_or_default(),
+        };
+        values.retain(|key, _| is_user(key));
         values
     }
+}
+
+fn is_user(key: &str) -> bool {
+    matches!(Kind::split(key), Some((Kind::User, _)))
 }
 
 fn revision_of(version: Option<&Version>) -> i64 {
@@ -391,15 +393,18 @@ fn note_outdated(merge: &mut Merge, set: &Candidate) {
         .settings
         .own
         .keys()
-        .filter(|key| matches!(Kind::split(key), Some((Kind::User, _))));
-    for key in set
-        .settings
-        .copy
-        .iter()
-        .map(|entry| &entry.key)
-        .chain(users)
-    {
+        .chain(entries.keys())
+        .filter(|key| is_user(key));
+    let copied = set.settings.copy.iter().map(|entry| &entry.key);
+    for key in BTreeSet::from_iter(copied.chain(users)) {
         let Some(own) = Variant::at(set.source(), key) else {
+            if is_user(key) {
+                merge.note(
+                    key,
+                    format!("not at {}", set.name()),
+                    Some("the set gets it"),
+                );
+            }
             continue;
         };
         match Variant::at(catalog, key).map(|shared| shared.compare(&own)) {

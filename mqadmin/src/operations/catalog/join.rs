@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::accounts::UserDeletions;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
 use minimq_protocol::internal::catalog::sets::{Join, SetSettings, Standing};
@@ -260,6 +261,12 @@ fn carry_over(
                 None => drop(topic.sets.remove(set.name)),
             }
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
+        }
+        if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
+            // Sets notice the deletion of a user by this entry.
+            let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
+            deletions.count += 1;
+            edits.set("", &deletions);
         }
         edits.values.insert(key.clone(), value);
     }
