@@ -5,7 +5,6 @@ use std::ops::Range;
 use minimq_archive::{QueueRange, Segment};
 
 use super::change::{Change, In, Out, PURGED};
-use super::expiry_terms::{self, ExpiryEdit};
 use super::floors::Floor;
 
 /// [`ArchiveEdit::Skipped`] and [`ArchiveEdit::Regained`] are written as [`ArchiveEdit::Deleted`] for a topic with this ending, which
@@ -153,12 +152,6 @@ impl ArchiveEdit {
     pub(super) fn decode_change(read: &mut In<'_, '_>) -> Option<Change> {
         let mut topic = read.text()?;
         let mut edit = Self::decode(read)?;
-        if topic == expiry_terms::NAME
-            && let Self::Deleted(numbers) = &edit
-            && let Some(edit) = ExpiryEdit::of_numbers(numbers)
-        {
-            return Some(Change::Expiry(edit));
-        }
         if let Some(name) = topic.strip_suffix(LOST)
             && let Self::Deleted(numbers) = &edit
             && let [is_lost, queue_id, start, end] = numbers[..]

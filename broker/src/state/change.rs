@@ -11,7 +11,7 @@ use minimq_protocol::body::{
 
 use super::archive_change::{ArchiveEdit, Owner};
 use super::catalog_copy::CopyEdit;
-use super::expiry_terms::{self, ExpiryEdit};
+use super::expiry_terms::ExpiryEdit;
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
@@ -154,9 +154,7 @@ impl Change {
             Self::Archive { topic, edit } => edit.encode(topic, &mut out),
             Self::ArchiveOwner(owner) => owner.encode(out.kind(25)),
             Self::Floor(topic, floor) => out.kind(23).floor(topic, floor),
-            Self::Expiry(edit) => {
-                ArchiveEdit::Deleted(edit.to_numbers()).encode(expiry_terms::NAME, &mut out)
-            }
+            Self::Expiry(edit) => out.kind(18).text(&edit.to_name()).number(0),
             Self::FloorLowered(topic, floor) => out.kind(26).floor(topic, floor),
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),
@@ -314,7 +312,11 @@ impl Change {
                 bytes: Bytes::copy_from_slice(read.bytes()?),
             },
             17 => Self::FilterDeployed(FilterVersion::from_json(read.bytes()?).ok()?),
-            18 => Self::FilterDeleted(read.text()?, read.small()?),
+            18 => {
+                let name = read.text()?;
+                let version = read.small()?;
+                ExpiryEdit::of_name(&name).map_or(Self::FilterDeleted(name, version), Self::Expiry)
+            }
             19 => Self::FilterAttached(FilterAttachment::from_json(read.bytes()?).ok()?.into()),
             20 => Self::FilterDetached {
                 group: read.text()?,

@@ -7,9 +7,9 @@ use crate::base::RwLock;
 use super::change::Change;
 use super::corrections::{Correction, Corrections};
 
-/// An [`ExpiryEdit`] is written as deleted marks in the archive's list for this name, which no topic can have. `f8771ab` ignores that,
-/// but would give up its journal at an unknown kind.
-pub(super) const NAME: &str = "minimq.expiry";
+/// An [`ExpiryEdit`] is written as the deletion of a filter with this prefix, which no filter can have. Earlier releases ignore that,
+/// but would give up their journal at an unknown kind.
+const PREFIX: &str = "minimq.expiry ";
 
 /// The `fileReservedTime` under which a part of the log was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) enum ExpiryEdit {
 }
 
 impl ExpiryEdit {
-    pub(super) fn to_numbers(&self) -> Vec<u64> {
+    pub(super) fn to_name(&self) -> String {
         let mut numbers = Vec::new();
         match self {
             Self::LogTimes(times) => {
@@ -61,10 +61,12 @@ impl ExpiryEdit {
                 }
             }
         }
-        numbers.into_iter().map(i64::cast_unsigned).collect()
+        PREFIX.to_owned() + &Vec::from_iter(numbers.iter().map(i64::to_string)).join(" ")
     }
 
-    pub(super) fn of_numbers(numbers: &[u64]) -> Option<Self> {
+    pub(super) fn of_name(name: &str) -> Option<Self> {
+        let words = name.strip_prefix(PREFIX)?.split(' ');
+        let numbers: Vec<i64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
         let time = |&[below, hours, flag]: &[i64; 3]| LogTime {
             below,
             hours,
@@ -75,7 +77,7 @@ impl ExpiryEdit {
             behind_ms,
             latest_ms,
         };
-        match &Vec::from_iter(numbers.iter().map(|number| number.cast_signed()))[..] {
+        match &numbers[..] {
             [0, rest @ ..] => Some(Self::LogTimes(
                 rest.as_chunks().0.iter().map(time).collect(),
             )),
