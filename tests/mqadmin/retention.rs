@@ -217,6 +217,11 @@ fn an_outage_shows_in_the_status_the_diagnosis_and_the_metrics() {
     WAIT.until("the end of the trouble", || {
         status(&lab)["trouble"].is_null()
     });
+
+    std::fs::rename(&archive, &away).unwrap();
+    let deleted = lab.line("deleteTopic -c DefaultCluster -t T");
+    assert_eq!(deleted.status, 4);
+    assert!(deleted.err.contains("the archive does not know that yet"));
 }
 
 #[test]

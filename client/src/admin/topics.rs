@@ -10,7 +10,7 @@ use minimq_protocol::body::{
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicFromNamesrvRequest, DeleteTopicRequest,
-    GetTopicStatsInfoRequest, GetTopicsByClusterRequest,
+    GetTopicStatsInfoRequest, GetTopicsByClusterRequest, TROUBLE,
 };
 use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
@@ -140,6 +140,16 @@ impl Admin {
 
     /// Deletes a topic at one broker (215).
     pub async fn delete_topic_at_broker(&self, addr: &str, topic: &str) -> Result<()> {
+        self.delete_topic_with_trouble(addr, topic).await.map(drop)
+    }
+
+    /// As [`Admin::delete_topic_at_broker`]. Returns what the broker still has to do, such as to tell its archive.
+    #[doc(hidden)]
+    pub async fn delete_topic_with_trouble(
+        &self,
+        addr: &str,
+        topic: &str,
+    ) -> Result<Option<String>> {
         let request = Command::request_with(
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
@@ -153,7 +163,7 @@ impl Admin {
                 remark: answer.remark().to_owned(),
             });
         }
-        Ok(())
+        Ok(answer.ext.get(TROUBLE).map(str::to_owned))
     }
 
     /// Deletes a topic at one name server (216), for one cluster or for all.

@@ -554,7 +554,9 @@ pub(super) async fn delete_in_cluster(
         });
     }
     let (done, mut missing) = cx
-        .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
+        .each(masters, |addr| {
+            cx.admin.delete_topic_with_trouble(addr, topic)
+        })
         .await?;
     let is_complete = missing.is_empty() && cx.reach.unreached_count() == 0;
     let mut at_name_servers = false;
@@ -576,9 +578,13 @@ pub(super) async fn delete_in_cluster(
             )],
         };
     }
+    missing.extend(
+        done.iter()
+            .filter_map(|(addr, trouble)| Some(format!("{addr}: {}", trouble.as_ref()?))),
+    );
     Ok(TopicDeleted {
         topic: topic.to_owned(),
-        brokers: done.iter().map(|(addr, ())| (*addr).to_owned()).collect(),
+        brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
         whole_cluster: is_complete.then(|| cluster.to_owned()),
         at_name_servers,
         warning: None,

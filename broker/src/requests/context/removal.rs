@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_protocol::header::TROUBLE;
 
 use crate::archiver::Archiver;
 use crate::base::Refusal;
@@ -35,7 +36,7 @@ impl Removal {
                 if let Err(cause) = archiver.note_removal(&topic, DELETION_TIMEOUT).await {
                     let warning = warning(&topic, &cause);
                     tracing::warn!("{warning}");
-                    return Ok(answer.with_remark(warning));
+                    return Ok(answer.with_ext(TROUBLE, &warning).with_remark(warning));
                 }
                 Ok(answer)
             }
