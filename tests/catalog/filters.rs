@@ -5,19 +5,18 @@ use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FilterVersionRequest;
 use minimq_protocol::message::split_records;
+use minimq_testkit::Signal;
 
 use super::fixture::{Account, OPERATOR, Setup, TestCluster};
 use super::probes::{admits, first_answer, pull, reports, send};
+use crate::broker_process::Wire;
 use crate::mqadmin::filters::modulo;
 use crate::mqadmin::support::WAIT;
 
 const ALL: [i64; 6] = [1, 2, 3, 4, 5, 6];
 
 fn fill(cluster: &TestCluster, broker: &str) {
-    cluster.ok(&format!(
-        "updateTopic -b {} -t T -r 1 -w 1",
-        cluster.addr(broker)
-    ));
+    cluster.ok("updateTopic -c DefaultCluster -t T -r 1 -w 1");
     for number in ALL {
         assert_eq!(cluster.call(broker, send(number)).code, response::SUCCESS);
     }
@@ -77,8 +76,9 @@ fn change_while_down(cluster: &mut TestCluster, down: &[&str], returns: &str) {
     WAIT.until("the filter", || {
         first_messages(cluster, returns, "detached") == [2, 4, 6]
     });
+    // All at once, so that none is elected yet.
     for broker in down {
-        cluster.program(broker).signal(minimq_testkit::Signal::STOP);
+        cluster.program(broker).signal(Signal::STOP);
     }
     for broker in down {
         cluster.kill(broker);
@@ -171,13 +171,8 @@ fn a_group_waits_for_a_lost_module_and_for_the_catalog() {
 fn a_version_is_either_attached_at_one_set_or_deleted_at_another() {
     let cluster = Setup::sets("ab").start();
     let [a, b] = ["a", "b"].map(|broker| cluster.addr(broker));
-    let succeeds = |address, request| {
-        crate::broker_process::Wire::connect(address)
-            .unwrap()
-            .call(&request)
-            .code
-            == response::SUCCESS
-    };
+    let succeeds =
+        |address, request| Wire::connect(address).unwrap().call(&request).code == response::SUCCESS;
     for version in 1..=10 {
         assert!(succeeds(
             a,

@@ -111,6 +111,7 @@ fn deployed_filters_are_in_records_and_snapshots_and_a_module_counts_only_whole(
         let mut version = FilterVersion::default();
         version.name = "f".into();
         version.version = number;
+        version.hash = number.to_string();
         version.size = 1000;
         let module: Vec<_> = (0..1000).map(|at| (at * number) as u8).collect();
         module_changes(version, module.into(), 100)
@@ -118,6 +119,7 @@ fn deployed_filters_are_in_records_and_snapshots_and_a_module_counts_only_whole(
     let attach = |group| {
         let mut attachment = FilterAttachment::new("f", group, "T");
         attachment.version = 2;
+        attachment.hash = "2".into();
         Change::FilterAttached(attachment.into())
     };
     let (log, master) = master();
