@@ -3,3 +3,4 @@
 mod commands;
 pub(crate) mod fixture;
 mod joining;
+mod returning;
