@@ -125,6 +125,7 @@ impl Cluster {
                 let changes = without_done_removals(
                     group.extras.attributes.as_ref(),
                     before.as_ref().unwrap_or(&BTreeMap::new()),
+                    group_attributes::is_known,
                 );
                 group.extras.attributes =
                     group_attributes::changed(before, &changes).map_err(Refusal::error)?;

@@ -129,7 +129,11 @@ impl Cluster {
         let name = &wanted.topic_name;
         let exists = known.is_some();
         let mut entry = known.unwrap_or_default();
-        let changes = without_done_removals(wanted.extras.attributes.as_ref(), &entry.attributes);
+        let changes = without_done_removals(
+            wanted.extras.attributes.as_ref(),
+            &entry.attributes,
+            attributes::is_known,
+        );
         let before = FullTopic {
             extras: extras_of(&entry),
             base: wanted.base.clone(),
@@ -218,8 +222,11 @@ impl Cluster {
             .topics
             .entry(&topic.topic_name)
             .and_then(|known| known.extras.attributes);
-        let mut asked =
-            without_done_removals(topic.extras.attributes.as_ref(), &known.unwrap_or_default());
+        let mut asked = without_done_removals(
+            topic.extras.attributes.as_ref(),
+            &known.unwrap_or_default(),
+            attributes::is_known,
+        );
         asked.extend(changes);
         topic.extras.attributes = Some(asked);
         topic
@@ -315,10 +322,11 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
 pub(super) fn without_done_removals(
     changes: Option<&Attributes>,
     present: &Attributes,
+    is_known: fn(&str) -> bool,
 ) -> Attributes {
     let is_named_twice =
         |key| changes.is_some_and(|changes| changes.contains_key(&format!("+{key}")));
-    let is_done = |key| !present.contains_key(key) && !is_named_twice(key);
+    let is_done = |key| is_known(key) && !present.contains_key(key) && !is_named_twice(key);
     let needed = changes
         .into_iter()
         .flatten()

@@ -132,6 +132,10 @@ pub(super) fn check_among(
     attribute.check(value)
 }
 
+pub(crate) fn is_known(key: &str) -> bool {
+    KNOWN.iter().any(|known| known.key == key)
+}
+
 fn check(key: &str, value: &str) -> Result<(), String> {
     check_among(KNOWN, "a topic", key, value)
 }

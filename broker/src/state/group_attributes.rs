@@ -20,6 +20,10 @@ pub(crate) fn priority_factor(extras: &GroupExtras) -> u8 {
         .unwrap_or(100)
 }
 
+pub(crate) fn is_known(key: &str) -> bool {
+    KNOWN.iter().any(|known| known.key == key)
+}
+
 fn check(key: &str, value: &str) -> Result<(), String> {
     check_among(KNOWN, "a group", key, value)
 }

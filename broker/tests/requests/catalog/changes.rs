@@ -21,6 +21,7 @@ async fn attributes_concern_the_cluster_and_placements_the_set_that_is_asked() {
     let before = site.content().await;
     done(&a, create("T")).await;
     refused(&a, alter("T", "+colour=red"), "not supported").await;
+    refused(&a, alter("T", "-reserve.tmie"), "cannot be removed").await;
     refused(&a, alter("T", "+reserve.time=9000"), "archive").await;
     refused(&a, create_at("T", "a;z"), "no set z").await;
     assert_eq!(site.content().await, before);
