@@ -54,14 +54,15 @@ def table(figures: Figures) -> str:
 
 
 def chart(figures: Figures) -> str:
-    """An SVG with two columns of bars: the medians of the rate and of the CPU time, as multiples of the other system's.
+    """An SVG with two columns of bars: the medians of the CPU time and of the rate, as multiples of the other system's.
 
+    CPU time comes first, because each system has its own load generator, which may limit its rate.
     The speed of a machine varies from day to day, so absolute rates would disagree with those of other benchmarks.
     """
-    medians = {key: (statistics.median(one.rate for one in all), statistics.median(one.cpu for one in all)) for key, all in figures.items()}
+    medians = {key: (statistics.median(one.cpu for one in all), statistics.median(one.rate for one in all)) for key, all in figures.items()}
     others = {load: pair for (load, system), pair in medians.items() if system != OURS}
-    ratios = {(load, system): (rate / others[load][0], cpu / others[load][1]) for (load, system), (rate, cpu) in medians.items()}
-    columns = [(160, "relative throughput (more is better)", 1), (490, "relative CPU per message (less is better)", 2)]
+    ratios = {(load, system): (cpu / others[load][0], rate / others[load][1]) for (load, system), (cpu, rate) in medians.items()}
+    columns = [(160, "server's CPU per message (less is better)", 2), (490, "rate with each system's own load generator", 1)]
     heading = f"One server, messages of 1 KiB, {os.cpu_count()} cores shared with the load generator"
     parts = [f'<text x="10" y="24" font-size="15" font-weight="bold">{heading}</text>']
     y = 52
