@@ -18,7 +18,7 @@ use crate::measure::{Memory, cpu_seconds};
 use crate::options::ProxyOptions;
 use crate::output::tell;
 use crate::peer::call_once;
-use crate::ratios::{systems_in_turn, tell_systems};
+use crate::ratios::{systems_in_turn, tell_ratios, tell_systems};
 use crate::suite::{Folder, Server};
 
 const CLIENTS: u64 = 8;
@@ -344,12 +344,32 @@ impl System {
     }
 }
 
+/// Starts a broker with a proxy inside. The name server must know no other broker.
+fn start_inner_proxy(
+    options: &ProxyOptions,
+    name_server: SocketAddr,
+) -> anyhow::Result<(Server, System)> {
+    let folder = Folder(options.folder.join("inner-proxy"));
+    let named = format!("namesrvAddr={name_server}");
+    let settings = ["brokerName=broker-a", "grpcServerPort=0", &named];
+    let mut program = Server::broker_command(&options.broker, &folder, &settings)?;
+    program.arg("--enable-proxy");
+    let (server, [proxy, broker]) = Server::start_roles(program, folder)?;
+    let system = System {
+        name: "mini-MQ, inner proxy".to_owned(),
+        proxy,
+        broker: Some(broker),
+        pids: vec![server.pid()],
+    };
+    Ok((server, system))
+}
+
 /// Runs everything, and prints a table.
 pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
-    let start = |name: &str, arguments: &[&str]| {
+    let start = |name: &str, folder: &str, arguments: &[&str]| {
         let (mut program, folder) = (
             Program::new(options.broker.with_file_name(name)),
-            Folder(options.folder.join(name)),
+            Folder(options.folder.join(folder)),
         );
         folder.create()?;
         program
@@ -358,14 +378,16 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             .env("HOME", &folder.0);
         Server::start(program, folder)
     };
-    let name_server = start("mqnamesrv", &[])?;
+    let name_server = start("mqnamesrv", "name-server", &[])?;
     let named = format!("namesrvAddr={}", name_server.addr);
     let broker = Server::broker(
         &options.broker,
         Folder(options.folder.join("broker")),
         &["brokerName=broker-a", &named],
     )?;
-    let proxy = start("mqproxy", &["--set", &named])?;
+    let proxy = start("mqproxy", "proxy", &["--set", &named])?;
+    let inner_name_server = start("mqnamesrv", "inner-name-server", &[])?;
+    let (_inner_server, inner) = start_inner_proxy(options, inner_name_server.addr)?;
     let mut program = Program::new(std::env::current_exe()?);
     program.arg("bare-grpc");
     let bare = Server::start(program, Folder(options.folder.join("bare-grpc")))?;
@@ -382,7 +404,9 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             broker: None,
             pids: vec![bare.pid()],
         },
+        inner,
     ];
+    let (bare_row, inner_row) = (1, 2);
     if let (Some(proxy), Some(broker)) = (&options.also_proxy, &options.also_broker) {
         systems.push(System {
             name: proxy.name.clone(),
@@ -414,5 +438,6 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         COLUMNS,
         &names,
         &figures,
-    )
+    )?;
+    tell_ratios(&names, &figures, inner_row, bare_row)
 }

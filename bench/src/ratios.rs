@@ -90,25 +90,31 @@ pub(crate) fn tell_systems<const N: usize>(
     names: &[&str],
     results: &[Vec<[f64; N]>],
 ) -> anyhow::Result<()> {
-    let tell_row =
-        |name: &str, cells: [String; N]| tell(format_args!("| {name} | {} |", cells.join(" | ")));
     tell_row(title, columns.map(str::to_owned))?;
     tell(format_args!("{}|", "|---".repeat(N + 1)))?;
     for (name, rounds) in names.iter().zip(results) {
         let cell = |column: usize| spread(rounds.iter().map(|round| round[column]).collect(), 1);
-        tell_row(name, std::array::from_fn(cell))?;
+        tell_row::<N>(name, std::array::from_fn(cell))?;
     }
-    for (name, rounds) in names.iter().zip(results).skip(1) {
-        let pairs = || results[0].iter().zip(rounds);
-        let cell = |column: usize| {
-            spread(
-                pairs()
-                    .map(|(first, other)| first[column] / other[column])
-                    .collect(),
-                2,
-            )
-        };
-        tell_row(&format!("{} / {name}", names[0]), std::array::from_fn(cell))?;
-    }
-    Ok(())
+    (1..names.len()).try_for_each(|other| tell_ratios(names, results, 0, other))
+}
+
+/// Prints a row with the ratios of one system to another, round by round.
+pub(crate) fn tell_ratios<const N: usize>(
+    names: &[&str],
+    results: &[Vec<[f64; N]>],
+    system: usize,
+    baseline: usize,
+) -> anyhow::Result<()> {
+    let cell = |column: usize| {
+        let pairs = results[system].iter().zip(&results[baseline]);
+        let ratios = pairs.map(|(own, other)| own[column] / other[column]);
+        spread(ratios.collect(), 2)
+    };
+    let name = format!("{} / {}", names[system], names[baseline]);
+    tell_row::<N>(&name, std::array::from_fn(cell))
+}
+
+fn tell_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
+    tell(format_args!("| {name} | {} |", cells.join(" | ")))
 }

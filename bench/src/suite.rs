@@ -122,7 +122,16 @@ impl Drop for Server {
 }
 
 impl Server {
-    pub(crate) fn start(mut command: Command, folder: Folder) -> anyhow::Result<Self> {
+    pub(crate) fn start(command: Command, folder: Folder) -> anyhow::Result<Self> {
+        let (server, [_]) = Self::start_roles(command, folder)?;
+        Ok(server)
+    }
+
+    /// Waits until `N` roles have printed their addresses, and returns these too.
+    pub(crate) fn start_roles<const N: usize>(
+        mut command: Command,
+        folder: Folder,
+    ) -> anyhow::Result<(Self, [SocketAddr; N])> {
         let begin = Instant::now();
         let mut process = command
             .stdout(Stdio::piped())
@@ -131,24 +140,27 @@ impl Server {
             .with_context(|| format!("cannot start {command:?}"))?;
         let output = process.stdout.take().context("no output")?;
         let mut lines = BufReader::new(output).lines();
-        let addr = loop {
+        let mut addrs = Vec::new();
+        let addrs = loop {
             let line = lines
                 .next()
                 .with_context(|| format!("{command:?} has ended: run it to see why"))??;
-            // The only address in its first lines.
             let mut words = line.split(|c: char| c.is_whitespace() || "[],;".contains(c));
-            if let Some(addr) = words.find_map(|word| word.parse().ok()) {
-                break addr;
+            // A role's own address is the first one in its line.
+            addrs.extend(words.find_map(|word| word.parse::<SocketAddr>().ok()));
+            if let Some(all) = addrs.first_chunk::<N>() {
+                break *all;
             }
         };
         std::thread::spawn(move || lines.for_each(drop));
-        Ok(Self {
+        let server = Self {
             process,
             command,
-            addr,
+            addr: addrs[0],
             ready: begin.elapsed(),
             folder,
-        })
+        };
+        Ok((server, addrs))
     }
 
     /// Starts it again in the same folder.
