@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderMap;
+use futures_util::TryFutureExt;
+use futures_util::future::Either;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SDK_WITHOUT_STREAM, SdkCaller};
 use minimq_protocol::{Command, SerializeType, version};
+use minimq_remoting::CallError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::calls::context::Context;
@@ -15,7 +17,7 @@ use crate::sessions::member::Identity;
 use crate::sessions::place::{ClientBinding, Place};
 use crate::sessions::session::Session;
 use crate::upstream::routes::Route;
-use crate::wire::headers::{credential, header, timeout_of};
+use crate::wire::headers::{Headers, credential, timeout_of};
 use crate::wire::responses::Responses;
 use crate::wire::status::{Refusal, Result, code, succeeded};
 
@@ -38,20 +40,20 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(crate) fn new(link: &Link, headers: &HeaderMap) -> Result<Self> {
-        let id = header(headers, "x-mq-client-id");
+    pub(crate) fn new(link: &Link, headers: &Headers) -> Result<Self> {
+        let id = headers.client_id.text();
         if !(1..=LONGEST_CLIENT_ID).contains(&id.len()) || id.contains(char::is_control) {
             let why = format!(
                 "the header x-mq-client-id must have 1 to {LONGEST_CLIENT_ID} printable bytes"
             );
             return Err(Refusal::new(code::CLIENT_ID_REQUIRED, why));
         }
-        let credential = credential(header(headers, "authorization"));
+        let credential = credential(headers.authorization.text());
         let identity = Identity {
             client_id: id.to_owned(),
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
-        let time = timeout_of(header(headers, "grpc-timeout"))
+        let time = timeout_of(headers.timeout.text())
             .map_or(link.context.timings.longest_call, |time| {
                 time.min(link.context.timings.longest_call)
             });
@@ -62,14 +64,10 @@ impl Call {
             deadline: Instant::now() + (time - link.context.timings.deadline_margin.min(time / 10)),
             responses: link.responses.clone(),
             place: Some(place),
-            namespace: header(headers, "x-mq-namespace").to_owned(),
+            namespace: headers.namespace.text().to_owned(),
             peer: link.peer_text.clone(),
-            signed: credential.map(|(_, signature)| {
-                (
-                    header(headers, "x-mq-date-time").to_owned(),
-                    signature.to_owned(),
-                )
-            }),
+            signed: credential
+                .map(|(_, signature)| (headers.date_time.text().to_owned(), signature.to_owned())),
         })
     }
 
@@ -118,20 +116,50 @@ impl Call {
         request
     }
 
-    /// Asks the broker at an address once.
-    pub(crate) async fn ask(&self, address: &Arc<str>, request: Command) -> Result<Command> {
-        self.context.connector.check_room_for(request.body.len())?;
+    /// Asks the broker at an address once. This is no `async fn`, whose future would keep room for several copies of the request.
+    pub(crate) fn ask(
+        &self,
+        address: &Arc<str>,
+        request: Command,
+    ) -> impl Future<Output = Result<Command>> {
         // An account without any right may ask for a description of nothing.
         let needs_right =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
-        let answer = self
-            .session
-            .brokers
-            .call(address, self.with_caller(request), self.time_left())
-            .await;
-        let result = answer.map_err(Refusal::from).and_then(succeeded);
+        let room = self.context.connector.check_room_for(request.body.len());
+        let answer = room.map(|()| self.start_request(address, self.with_caller(request)));
+        async move {
+            let result = answer?
+                .await
+                .map_err(Refusal::from)
+                .and_then(|answer| succeeded(*answer));
+            self.note_result(address, needs_right, &result);
+            result
+        }
+    }
+
+    /// Queues the request at once if the broker is connected.
+    fn start_request(
+        &self,
+        address: &str,
+        request: Command,
+    ) -> impl Future<Output = std::result::Result<Box<Command>, CallError>> {
+        let brokers = &self.session.brokers;
+        let time = self.time_left();
+        match brokers.connection(address) {
+            Some(connection) => {
+                let started = connection.start_call(request, time);
+                Either::Left(async { started?.await })
+            }
+            None => Either::Right(Box::pin(
+                brokers.call(address, request, time).map_ok(Box::new),
+            )),
+        }
+    }
+
+    /// Notes what a broker's answer says about the client's rights, and about that broker.
+    fn note_result(&self, address: &Arc<str>, needs_right: bool, result: &Result<Command>) {
         if let Some(place) = &self.place {
-            match &result {
+            match result {
                 Err(refusal) if refusal.code == code::UNAUTHORIZED => place.note_refusal(),
                 Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
                 _ => {
@@ -148,7 +176,6 @@ impl Call {
         {
             self.context.routes.suspect(address);
         }
-        result
     }
 
     /// Sends a request without an answer, if the broker is connected. Otherwise it takes back what was not passed on.
@@ -167,7 +194,7 @@ impl Call {
     ) -> Result<Command> {
         let mut route = self.route(topic).await?;
         if route.broker(broker).is_none() {
-            route = self.fetch_route(topic, Duration::ZERO).await?;
+            route = Box::pin(self.fetch_route(topic, Duration::ZERO)).await?;
         }
         loop {
             let Some(broker) = route.broker(broker) else {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
 use hyper::body::Incoming;
 
 use crate::calls::call::Call;
 use crate::calls::link::Link;
 use crate::calls::{discovery, membership, receive, send, settle, telemetry};
 use crate::wire::compression::Encoding;
+use crate::wire::headers::Headers;
 use crate::wire::requests::{Requests, damaged, decode};
 use crate::wire::responses::Frames;
 use crate::wire::status::{Refusal, Result, code, code_of};
@@ -39,7 +39,7 @@ pub const METHODS: [&str; 13] = [
 pub(crate) async fn answer(
     link: &Arc<Link>,
     method: &str,
-    headers: &HeaderMap,
+    headers: &Headers,
     body: Incoming,
     encoding: Encoding,
 ) -> Result<(i32, Frames)> {

@@ -1,5 +1,6 @@
 //! ReceiveMessage. The proxy asks brokers in short polls, so that it soon notices a new master, or a client that has gone.
 
+use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,10 @@ const RENEWED_MS: i64 = 30_000;
 const SHORTEST_INVISIBLE_MS: i64 = 1_000;
 /// Messages are passed to HTTP/2 in parts of about this size.
 const PART_BYTES: usize = 64 << 10;
+/// Roughly how much longer a message is than its record.
+const MESSAGE_GROWTH: usize = 128;
+/// A usual receipt handle is shorter.
+const HANDLE_CAPACITY: usize = 96;
 /// A response takes no further message when it has this size. Only unpacked bodies reach it.
 const FULL_RESPONSE: usize = 16 << 20;
 /// A heartbeat lists all subscriptions. Beyond so many, a new one waits for the client's next heartbeat.
@@ -110,7 +115,7 @@ pub(crate) async fn receive(
                 }
                 part.map(Ok)
             });
-            Ok(stream::iter(frames).boxed())
+            Ok(Frames::Stream(stream::iter(frames).boxed()))
         }
         None => Err(no_message()),
     }
@@ -438,7 +443,12 @@ impl ReceivedBatch {
     fn encode(&mut self) -> Vec<Bytes> {
         let call = &self.receive.call;
         let mut parts = Vec::new();
-        let mut part = Vec::new();
+        let stored: usize = self
+            .records
+            .iter()
+            .map(|record| record.size() + MESSAGE_GROWTH)
+            .sum();
+        let mut part = Vec::with_capacity(stored.min(PART_BYTES));
         let mut len = 0;
         let mut is_full = false;
         let status = ReceiveMessageResponse {
@@ -498,11 +508,13 @@ impl ReceivedBatch {
             })
             .ok()?;
         let system = message.system_properties.get_or_insert_default();
-        system.receipt_handle = Some(format!(
-            "{}{}",
-            self.receipt(place_of(record)).handle,
-            if self.receive.renews { RENEWED } else { "" }
-        ));
+        let handle = system
+            .receipt_handle
+            .insert(String::with_capacity(HANDLE_CAPACITY));
+        let _ = write!(handle, "{}", self.receipt(place_of(record)).handle);
+        if self.receive.renews {
+            handle.push_str(RENEWED);
+        }
         system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
         let response = ReceiveMessageResponse {
             message: Some(message),

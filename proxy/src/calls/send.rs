@@ -188,7 +188,7 @@ fn check(
     }
     let mut topic = String::new();
     let mut own_name = String::new();
-    let mut messages = Vec::<Checked>::new();
+    let mut messages = Vec::<Checked>::with_capacity(request.messages.len());
     let mut bytes = 0;
     for encoded in request.messages {
         let message = message::decode(encoded)?;
@@ -260,9 +260,8 @@ async fn store(
                     ),
                 )
             })?;
-            let result = call
-                .ask(broker.master()?, command(topic, queue_id, messages)?)
-                .await;
+            let answer = call.ask(broker.master()?, command(topic, queue_id, messages)?);
+            let result = answer.await;
             Ok((broker.name.clone(), result))
         };
         let refusal = match attempt.await {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, StreamExt};
-use http::HeaderMap;
 use minimq_protocol::Language;
 use minimq_protocol::header::{DescribeForSdkRequest, MOST_RECEIVED};
 use tokio::sync::mpsc;
@@ -21,6 +20,7 @@ use crate::calls::link::Link;
 use crate::calls::membership::{Description, filter_of};
 use crate::sessions::place::Place;
 use crate::sessions::stream::Sender;
+use crate::wire::headers::Headers;
 use crate::wire::memory::Pending;
 use crate::wire::requests::{Requests, decode};
 use crate::wire::resource::own_name;
@@ -65,7 +65,7 @@ fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
 }
 
 /// Answers the client's commands until one side ends the stream, or the client loses a right that it uses.
-pub(crate) fn open(link: &Arc<Link>, headers: &HeaderMap, commands: Requests) -> Result<Frames> {
+pub(crate) fn open(link: &Arc<Link>, headers: &Headers, commands: Requests) -> Result<Frames> {
     // Only to check the headers: a stream takes no place before its first settings, with which a broker checks its account.
     drop(Call::new(link, headers)?);
     let link = link.clone();
@@ -85,7 +85,9 @@ pub(crate) fn open(link: &Arc<Link>, headers: &HeaderMap, commands: Requests) ->
             let _ = sender.frames.try_send(Err(status));
         }
     });
-    Ok(stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed())
+    Ok(Frames::Stream(
+        stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed(),
+    ))
 }
 
 /// Takes a stream from its client when it ends.
@@ -106,7 +108,7 @@ impl Drop for OpenStream<'_> {
 
 async fn serve(
     link: &Arc<Link>,
-    headers: &HeaderMap,
+    headers: &Headers,
     mut commands: Requests,
     sender: &Sender,
 ) -> tonic::Result<()> {

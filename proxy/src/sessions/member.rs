@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
-use http::HeaderMap;
 use minimq_common::clock::Clock;
 use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::Language;
@@ -12,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::sessions::stream::Sender;
-use crate::wire::headers::header;
+use crate::wire::headers::Headers;
 
 /// A client chooses its id, so one of another account is another client.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -94,14 +93,11 @@ pub(crate) struct Member {
 pub(crate) const USUAL_FRAME_LIMIT: usize = 4 << 20;
 
 impl Member {
-    pub(super) fn new(identity: &Identity, headers: &HeaderMap) -> Self {
+    pub(super) fn new(identity: &Identity, headers: &Headers) -> Self {
         Self {
             identity: identity.clone(),
-            language: language_of(header(headers, "x-mq-language")),
-            version: header(headers, "x-mq-client-version")
-                .chars()
-                .take(32)
-                .collect(),
+            language: language_of(headers.language.text()),
+            version: headers.client_version.text().chars().take(32).collect(),
             started_ms: Clock::system().now_ms(),
             has_ignored_namespace: AtomicBool::new(false),
             subscription_bytes: ByteCount::default(),

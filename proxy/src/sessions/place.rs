@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use crate::sessions::ack_batches::AckBatches;
 use crate::sessions::member::Identity;
 use crate::sessions::session::{Session, Sessions};
+use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result};
 
 /// The place of one client on one connection. Its calls share it, and the connection has it too once it is admitted.
@@ -150,7 +151,7 @@ impl Places {
     pub(crate) fn bind(
         self: &Arc<Self>,
         identity: Identity,
-        headers: &http::HeaderMap,
+        headers: &Headers,
     ) -> Result<ClientBinding> {
         let mut bindings = self.bindings.lock();
         if let Some(bound) = bindings.get_mut(&identity)

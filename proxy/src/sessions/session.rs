@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use http::HeaderMap;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_remoting::{Answers, Client, ServerRequests};
@@ -17,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::sessions::check_back;
 use crate::sessions::member::{Identity, Member};
 use crate::upstream::connector::Connector;
+use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) struct Session {
@@ -107,7 +107,7 @@ impl Sessions {
     pub(crate) fn open(
         self: &Arc<Self>,
         identity: &Identity,
-        headers: &HeaderMap,
+        headers: &Headers,
     ) -> Result<Arc<Session>> {
         let most = self.limit;
         self.make_room_for(identity, most);

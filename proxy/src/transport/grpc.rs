@@ -1,61 +1,73 @@
 //! From an HTTP/2 request to a call, and from its result to the response.
 
+use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 
-use futures_util::stream::{self, StreamExt};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Request, Response};
-use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
-use tonic::body::Body;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use hyper::body::{Body, Frame, Incoming};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::calls::dispatch::{METHODS, answer};
 use crate::transport::connection::{Connection, OpenCall};
 use crate::transport::health;
 use crate::wire::compression::{ACCEPT_ENCODING, ACCEPTED, Encoding};
-use crate::wire::headers::header;
+use crate::wire::headers::Headers;
 use crate::wire::requests::Requests;
 use crate::wire::responses::Frames;
 use crate::wire::status::code;
 use crate::wire::{HEALTH_SERVICE, Outcome, SERVICE};
 
-/// Answers one request.
-pub(super) async fn serve(
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
+
+/// Answers one request. The future is boxed, because it would be copied several times on its way to the executor.
+pub(super) fn serve(
     connection: Arc<Connection>,
     request: Request<Incoming>,
-) -> Response<Body> {
-    let mut response = match dispatch(connection, request).await {
-        Ok(body) => Response::new(body),
-        Err(status) => status.into_http(),
-    };
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    headers.insert(ACCEPT_ENCODING, ACCEPTED);
-    response
+) -> BoxFuture<'static, Result<Response<ResponseBody>, Infallible>> {
+    let (head, body) = request.into_parts();
+    let headers = Headers::from(head.headers);
+    Box::pin(async move {
+        let mut response = match dispatch(&connection, head.uri.path(), &headers, body).await {
+            Ok(body) => Response::new(body),
+            Err(status) => status.into_http(),
+        };
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        headers.insert(ACCEPT_ENCODING, ACCEPTED);
+        Ok(response)
+    })
 }
 
-async fn dispatch(connection: Arc<Connection>, request: Request<Incoming>) -> tonic::Result<Body> {
-    let (head, body) = request.into_parts();
-    let Connection { port, link, .. } = &*connection;
+async fn dispatch(
+    connection: &Arc<Connection>,
+    path: &str,
+    headers: &Headers,
+    body: Incoming,
+) -> tonic::Result<ResponseBody> {
+    let Connection { port, link, .. } = &**connection;
     let open = connection
         .open_call()
         .map_err(tonic::Status::resource_exhausted)?;
-    let encoding = Encoding::named(header(&head.headers, "grpc-encoding"))?;
-    if let Some(method) = head.uri.path().strip_prefix(HEALTH_SERVICE) {
+    let encoding = Encoding::named(headers.encoding.text())?;
+    if let Some(method) = path.strip_prefix(HEALTH_SERVICE) {
         let requests = Requests::new(body, health::LARGEST_REQUEST, encoding);
-        return Ok(body_of(
-            health::answer(&connection, method, requests).await?,
+        return Ok(ResponseBody::new(
+            health::answer(connection, method, requests).await?,
             open,
         ));
     }
-    let asked = head.uri.path().strip_prefix(SERVICE);
+    let asked = path.strip_prefix(SERVICE);
     let Some(method) = METHODS.into_iter().find(|method| Some(*method) == asked) else {
         let why = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
         return Err(tonic::Status::unimplemented(why));
     };
-    let frames = match answer(link, method, &head.headers, body, encoding).await {
+    let frames = match answer(link, method, headers, body, encoding).await {
         Ok((code, frames)) => {
             port.counts.add(method, code);
             frames
@@ -63,8 +75,8 @@ async fn dispatch(connection: Arc<Connection>, request: Request<Incoming>) -> to
         Err(refusal) => {
             port.counts.add(method, refusal.code);
             if refusal.code != code::MESSAGE_NOT_FOUND {
-                let client = header(&head.headers, "x-mq-client-id");
-                let request = header(&head.headers, "x-mq-request-id");
+                let client = headers.client_id.text();
+                let request = headers.request_id.text();
                 tracing::info!(
                     method,
                     client,
@@ -79,24 +91,57 @@ async fn dispatch(connection: Arc<Connection>, request: Request<Incoming>) -> to
             })
         }
     };
-    Ok(body_of(frames, open))
+    Ok(ResponseBody::new(frames, open))
 }
 
-/// The frames, followed by the status of gRPC. The call is open until then.
-fn body_of(mut frames: Frames, call: OpenCall) -> Body {
-    let mut open = Some(call);
-    Body::new(StreamBody::new(stream::poll_fn(move |cx| {
-        if open.is_none() {
+/// The frames, followed by the status of gRPC.
+pub(super) struct ResponseBody {
+    frames: Frames,
+    /// `None` once the status is sent.
+    call: Option<OpenCall>,
+}
+
+impl ResponseBody {
+    fn new(frames: Frames, call: OpenCall) -> Self {
+        Self {
+            frames,
+            call: Some(call),
+        }
+    }
+}
+
+/// For a response that has its status among its headers.
+impl Default for ResponseBody {
+    fn default() -> Self {
+        Self {
+            frames: Frames::One(None),
+            call: None,
+        }
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = tonic::Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<tonic::Result<Frame<Bytes>>>> {
+        if self.is_end_stream() {
             return Poll::Ready(None);
         }
-        let status = match ready!(frames.poll_next_unpin(cx)) {
-            Some(Ok(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
-            Some(Err(status)) => status,
-            None => tonic::Status::ok(""),
-        };
-        open = None;
         let mut trailers = HeaderMap::new();
-        let added = status.add_header(&mut trailers);
-        Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))))
-    })))
+        match ready!(self.frames.poll_next(cx)) {
+            Some(Ok(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
+            Some(Err(status)) => status.add_header(&mut trailers)?,
+            None => _ = trailers.insert(GRPC_STATUS, STATUS_OK),
+        }
+        self.call = None;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.call.is_none()
+    }
 }

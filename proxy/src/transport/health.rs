@@ -89,5 +89,5 @@ fn watch(connection: Arc<Connection>, is_known: bool) -> Frames {
         }
     });
     let end = tonic::Status::unavailable("the proxy stops");
-    changes.chain(stream::iter([Err(end)])).boxed()
+    Frames::Stream(changes.chain(stream::iter([Err(end)])).boxed())
 }

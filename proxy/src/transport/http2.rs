@@ -1,13 +1,11 @@
 //! Serves one connection, from its TLS handshake to its end.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -82,12 +80,7 @@ async fn run(
     else {
         return Ok(());
     };
-    // Boxed, because the future is large and would be copied several times on its way to the executor.
-    let service = service_fn(|request| {
-        grpc::serve(connection.clone(), request)
-            .map(Ok::<_, Infallible>)
-            .boxed()
-    });
+    let service = service_fn(|request| grpc::serve(connection.clone(), request));
     let mut served = pin!(
         http2::Builder::new(executor)
             .timer(TokioTimer::new())

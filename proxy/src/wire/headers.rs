@@ -2,14 +2,55 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 
-/// A header, or nothing if it is missing or no text.
-pub(crate) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
-    let value = headers
-        .get(name)
-        .and_then(|value| str::from_utf8(value.as_bytes()).ok());
-    value.unwrap_or_default().trim()
+/// The headers that the proxy reads. Picking them in one pass is cheaper than looking each up, and a waiting call keeps no map.
+#[derive(Clone, Default)]
+pub(crate) struct Headers {
+    pub(crate) client_id: Header,
+    pub(crate) request_id: Header,
+    pub(crate) namespace: Header,
+    pub(crate) language: Header,
+    pub(crate) client_version: Header,
+    pub(crate) date_time: Header,
+    pub(crate) authorization: Header,
+    pub(crate) timeout: Header,
+    pub(crate) encoding: Header,
+}
+
+impl From<HeaderMap> for Headers {
+    fn from(all: HeaderMap) -> Self {
+        let mut headers = Self::default();
+        for (name, value) in all {
+            // Only the first value of a repeated header comes with its name.
+            let Some(name) = name else { continue };
+            let header = match name.as_str() {
+                "x-mq-client-id" => &mut headers.client_id,
+                "x-mq-request-id" => &mut headers.request_id,
+                "x-mq-namespace" => &mut headers.namespace,
+                "x-mq-language" => &mut headers.language,
+                "x-mq-client-version" => &mut headers.client_version,
+                "x-mq-date-time" => &mut headers.date_time,
+                "authorization" => &mut headers.authorization,
+                "grpc-timeout" => &mut headers.timeout,
+                "grpc-encoding" => &mut headers.encoding,
+                _ => continue,
+            };
+            header.0 = Some(value);
+        }
+        headers
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Header(Option<HeaderValue>);
+
+impl Header {
+    /// Empty if the header is missing or no text.
+    pub(crate) fn text(&self) -> &str {
+        let Some(value) = &self.0 else { return "" };
+        str::from_utf8(value.as_bytes()).unwrap_or_default().trim()
+    }
 }
 
 /// The access key and the signature of `MQv2-HMAC-SHA1 Credential=KEY/…, SignedHeaders=x-mq-date-time, Signature=HEX`.
@@ -46,6 +87,18 @@ pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_value_of_a_header_counts_and_one_that_is_no_text_is_empty() {
+        let mut all = HeaderMap::new();
+        all.append("x-mq-client-id", HeaderValue::from_static(" first "));
+        all.append("x-mq-client-id", HeaderValue::from_static("second"));
+        all.append("x-mq-namespace", HeaderValue::from_bytes(b"\xFF").unwrap());
+        let headers = Headers::from(all);
+        assert_eq!(headers.client_id.text(), "first");
+        assert_eq!(headers.namespace.text(), "");
+        assert_eq!(headers.language.text(), "");
+    }
 
     #[test]
     fn credentials_are_read_as_each_sdk_writes_them() {

@@ -1,10 +1,11 @@
 //! Encodes the responses of one connection, and counts them until they are written to it.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{BoxStream, StreamExt};
 use minimq_common::internal::{ByteCount, Charge};
 use parking_lot::Mutex;
 use prost::Message;
@@ -19,8 +20,22 @@ const SMALL: usize = 4 << 10;
 /// The flag of compression, and the length.
 const PREFIX_LEN: usize = 5;
 
-/// The messages of a response. An error ends it with that status of gRPC.
-pub(crate) type Frames = BoxStream<'static, tonic::Result<Bytes>>;
+/// The messages of a response.
+pub(crate) enum Frames {
+    /// `None` once it is taken.
+    One(Option<Bytes>),
+    /// An error ends the response with that status of gRPC.
+    Stream(BoxStream<'static, tonic::Result<Bytes>>),
+}
+
+impl Frames {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<tonic::Result<Bytes>>> {
+        match self {
+            Self::One(frame) => Poll::Ready(frame.take().map(Ok)),
+            Self::Stream(frames) => frames.poll_next_unpin(cx),
+        }
+    }
+}
 
 pub(crate) struct Responses {
     limit: u64,
@@ -70,7 +85,7 @@ impl Responses {
 
     /// A response of one message.
     pub(crate) fn one(&self, message: &impl Message) -> Frames {
-        stream::iter([Ok(self.encode(message))]).boxed()
+        Frames::One(Some(self.encode(message)))
     }
 
     /// For a response that may be large, to a call that can be repeated without harm.
