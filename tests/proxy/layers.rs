@@ -48,6 +48,7 @@ const ORDER: Order = Order(&[
     "transport/proxy_protocol",
     "transport/authority",
     "transport/executor",
+    "transport/threads",
     "transport/port",
     "transport/connection",
     "transport/health",

@@ -26,7 +26,7 @@ use crate::calls::settle::{Backoff, RENEWED, Receipt};
 use crate::sessions::member::USUAL_FRAME_LIMIT;
 use crate::upstream::routes::Broker;
 use crate::wire::memory::Pending;
-use crate::wire::message;
+use crate::wire::message::{self, HostText};
 use crate::wire::responses::{Frames, append};
 use crate::wire::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
@@ -449,6 +449,7 @@ impl ReceivedBatch {
             .map(|record| record.size() + MESSAGE_GROWTH)
             .sum();
         let mut part = Vec::with_capacity(stored.min(PART_BYTES));
+        let mut host_text = HostText::default();
         let mut len = 0;
         let mut is_full = false;
         let status = ReceiveMessageResponse {
@@ -459,7 +460,7 @@ impl ReceivedBatch {
         for record in std::mem::take(&mut self.records) {
             if is_full {
                 self.give_back(place_of(&record));
-            } else if let Some(message) = self.convert(&record) {
+            } else if let Some(message) = self.convert(&record, &mut host_text) {
                 // A client that refuses a message drops the whole response, so one that it may refuse goes alone.
                 let is_oversized = message.encoded_len() > USUAL_FRAME_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
@@ -498,8 +499,12 @@ impl ReceivedBatch {
     }
 
     /// `None` if the client cannot get the message, which then becomes a dead letter.
-    fn convert(&self, record: &MessageView) -> Option<ReceiveMessageResponse> {
-        let mut message = message::from_record(record, &self.receive.resource)
+    fn convert(
+        &self,
+        record: &MessageView,
+        host_text: &mut HostText,
+    ) -> Option<ReceiveMessageResponse> {
+        let mut message = message::from_record(record, &self.receive.resource, host_text)
             .inspect_err(|error| {
                 self.reject(
                     record,

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use crate::calls::context::Context;
 use crate::config::ProxyConfig;
 use crate::timings::Timings;
-use crate::transport::accept::accept;
+use crate::transport::accept::start_accepting;
 use crate::transport::port::Port;
 use crate::upstream::connector::Connector;
 use crate::upstream::routes::Routes;
@@ -110,11 +110,7 @@ impl Proxy {
             address,
         ));
         let stopping = &context.stopping;
-        tasks.spawn(stopping.clone().run_until_cancelled_owned(accept(
-            port.clone(),
-            listener,
-            tasks.clone(),
-        )));
+        start_accepting(port.clone(), listener, tasks.clone());
         tasks.spawn(
             stopping
                 .clone()

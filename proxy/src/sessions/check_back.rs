@@ -34,7 +34,8 @@ pub(crate) fn pass_on(
         queue_offset: header.tran_state_table_offset,
         broker: header.bname.unwrap_or_default(),
     };
-    let Ok(mut message) = message::from_record(&record, &None) else {
+    let Ok(mut message) = message::from_record(&record, &None, &mut message::HostText::default())
+    else {
         return tracing::warn!(
             topic,
             id = header.msg_id,

@@ -30,6 +30,8 @@ pub async fn run_with_calls<C: Future>(connection: impl FnOnce(CallExecutor) -> 
     let mut connection = pin!(connection(CallExecutor(sender)));
     let mut calls = FuturesUnordered::new();
     poll_fn(|cx| {
+        // Calls that were woken go first, so that their responses leave in this turn.
+        while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
         let output = connection.as_mut().poll(cx);
         // The connection adds calls only while it is polled, so the channel need not wake this task.
         while let Ok(call) = receiver.try_recv() {

@@ -11,3 +11,4 @@ mod http2;
 mod mutation;
 pub(crate) mod port;
 mod proxy_protocol;
+mod threads;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minimq_remoting::internal::{Dialer, SharedOutbox};
 use minimq_remoting::{Client, ClientConfig, ClientTls, ServerRequests, TlsError};
+use tokio::runtime::Handle;
 
 use crate::config::ProxyConfig;
 use crate::wire::status::{Refusal, Result, code};
@@ -20,12 +21,21 @@ pub(crate) struct Connector {
     outbox: SharedOutbox,
 }
 
+/// Keeps the broker's end of each pipe off the proxy's threads, because a broker's handlers may block.
+fn in_current_runtime(dial: Dialer) -> Dialer {
+    let runtime = Handle::current();
+    Arc::new(move |address| {
+        let _entered = runtime.enter();
+        dial(address)
+    })
+}
+
 impl Connector {
     pub(crate) fn new(config: &ProxyConfig, local_brokers: Option<Dialer>) -> Self {
         let limit = config.grpc.max_pending_bytes.0;
         Self {
             tls: config.client_tls(),
-            local_brokers,
+            local_brokers: local_brokers.map(in_current_runtime),
             limit,
             outbox: SharedOutbox::new(usize::try_from(limit).unwrap_or(usize::MAX)),
         }

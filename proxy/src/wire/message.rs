@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::io::Read;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
@@ -334,10 +335,23 @@ fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
     }
 }
 
+/// The text of the last store host. The records of one answer mostly have the same, and formatting an address is slow.
+#[derive(Default)]
+pub(crate) struct HostText(Option<(SocketAddr, String)>);
+
+impl HostText {
+    fn of(&mut self, host: SocketAddr) -> String {
+        self.0.take_if(|(known, _)| *known != host);
+        let (_, text) = self.0.get_or_insert_with(|| (host, host.to_string()));
+        text.clone()
+    }
+}
+
 /// A record as a message of this topic. The body is unpacked, because no compression suits all SDKs.
 pub(crate) fn from_record(
     record: &MessageView,
     topic: &Option<Resource>,
+    host_text: &mut HostText,
 ) -> std::result::Result<Message, CompressionError> {
     let body = match record.plain_body(LARGEST_UNPACKED)? {
         Cow::Borrowed(_) => record.body_bytes(),
@@ -351,7 +365,7 @@ pub(crate) fn from_record(
         body_encoding: ENCODING_IDENTITY,
         born_timestamp: Some(Time::of_ms(record.born_timestamp())),
         store_timestamp: Some(Time::of_ms(record.store_timestamp())),
-        store_host: record.store_host().to_string(),
+        store_host: host_text.of(record.store_host()),
         queue_id: record.queue_id(),
         queue_offset: Some(record.queue_offset()),
         delivery_attempt: Some(record.reconsume_times().max(0).saturating_add(1)),
