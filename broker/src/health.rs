@@ -16,6 +16,10 @@ impl Broker {
         if self.stopping.is_cancelled() {
             return Some(Trouble::new("the broker is stopping"));
         }
+        let proxy = self.proxy.get().and_then(|proxy| proxy.as_ref()?.trouble());
+        if proxy.as_ref().is_some_and(|trouble| !trouble.is_waiting) {
+            return proxy;
+        }
         if let Some(gap) = self.log.journal.gap() {
             return Some(Trouble::new(gap.trouble()));
         }
@@ -67,7 +71,7 @@ impl Broker {
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archive_reads.cache_shortage()?).waiting()))
-            .or_else(|| Some(self.proxy.get()?.as_ref()?.trouble()?.waiting()))
+            .or(proxy)
             .or_else(|| Some(Trouble::new(self.replication.users_warning()?).waiting()))
     }
 

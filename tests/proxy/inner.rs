@@ -2,11 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use minimq::{ClusterBuilder, Ports, Role};
 use minimq_proxy::code::*;
+use minimq_proxy::internal::{self, Timings};
 use minimq_remoting::address::reserve;
 use minimq_testkit::{Keys, LocalBroker, Program, name_server, ports};
+use rustix::process::Signal;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -251,4 +254,45 @@ async fn a_slave_says_that_its_proxy_reaches_no_master() {
         0.0
     );
     assert_eq!(readiness(&master.metrics, 200, "ok").await, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_is_unready_while_its_proxy_drains() {
+    let folder = tempfile::tempdir().unwrap();
+    let names = name_server(&Keys::name_server(folder.path()));
+    let mut container = Container::start(
+        &folder.path().join("store"),
+        names.local_addr(),
+        &["grpcDrainMillis=600000"],
+    );
+    readiness(&container.metrics, 200, "ok").await;
+    container.program.signal(Signal::TERM);
+    readiness(&container.metrics, 503, "the proxy is stopping").await;
+    let sdk = Sdk::connect(&container.proxy, "one").await;
+    sdk.send(message("T", "still served")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
+    let (builder, _outside) = in_container();
+    let lab = Lab {
+        cluster: builder.without_proxy().start().await.unwrap(),
+    };
+    let named = |keys: Keys| keys.set("namesrvAddr", lab.cluster.name_server());
+    let folder = tempfile::tempdir().unwrap();
+    let _other =
+        LocalBroker::start(named(Keys::broker(folder.path())).set("brokerName", "other")).await;
+    let often = Duration::from_millis(100);
+    let timings = Timings {
+        route_refresh: often,
+        report: often,
+        ..Timings::default()
+    };
+    let proxy = internal::start(&named(Keys::proxy()).config(), timings).unwrap();
+    let finding = format!("does not reach the master at {OUTSIDE}");
+    let is_found = || lab.line("clusterDiagnose").out.contains(&finding);
+    WAIT.until("the finding", is_found);
+    super::network::serving(&Sdk::connect(&proxy.local_addr().to_string(), "one").await).await;
+    lab.cluster.stop_role(Role::Broker(0)).await.unwrap();
+    WAIT.until("the end of the finding", || !is_found());
 }

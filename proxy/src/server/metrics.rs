@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use minimq_common::monitoring::{Monitored, Series};
+use minimq_common::monitoring::{Monitored, Series, Trouble};
 
 use crate::transport::port::Port;
 
@@ -73,7 +73,15 @@ pub(super) struct InsideBroker(pub(super) Arc<Port>);
 
 impl Monitored for InsideBroker {
     fn ready(&self) -> Result<(), String> {
-        self.0.reachability.own_trouble().map_or(Ok(()), Err)
+        Trouble::readiness(self.trouble())
+    }
+
+    /// The broker serves its other clients all the same, so it is unready only when it is about to stop.
+    fn trouble(&self) -> Option<Trouble> {
+        if self.0.draining.is_cancelled() {
+            return self.0.trouble();
+        }
+        Some(Trouble::new(self.0.own_trouble()?).waiting())
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {

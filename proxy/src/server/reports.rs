@@ -66,8 +66,8 @@ fn report(port: &Port, address: SocketAddr) -> ProxyReport {
             "it has {most} connections or clients, no more are allowed (grpcMaxConnections)"
         ))
     } else {
-        minimq_common::tls::trouble(&*port.context.config)
-            .or_else(|| port.reachability.own_trouble())
+        port.own_trouble()
+            .or_else(|| port.reachability.partial_outage())
     };
     report
 }

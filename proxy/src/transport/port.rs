@@ -57,6 +57,12 @@ impl Port {
             .or_else(|| Some(self.reachability.outage()?.to_string()))
     }
 
+    /// Why it serves nobody, if no other server can notice that.
+    pub(crate) fn own_trouble(&self) -> Option<String> {
+        minimq_common::tls::trouble(&*self.context.config)
+            .or_else(|| self.reachability.own_trouble())
+    }
+
     pub(super) fn too_many(&self) -> String {
         let most = self.context.config.grpc.max_connections;
         format!("the proxy has {most} connections, no more are allowed (grpcMaxConnections)")

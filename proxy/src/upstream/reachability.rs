@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use futures_util::future::select_ok;
+use futures_util::future::{join_all, select_ok};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::PROBE_FIELD;
-use minimq_remoting::Client;
+use minimq_remoting::{CallError, Client};
 use parking_lot::Mutex;
 
 use crate::timings::Timings;
 use crate::upstream::routes::Routes;
+
+const REMEDY: &str = "Check brokerIP1 of the brokers, the network, and the proxy's TLS keys";
 
 /// Why the proxy cannot serve anybody.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -21,21 +23,25 @@ pub(crate) enum Outage {
     NoNameServer(String),
     #[error("the name servers know no master")]
     NoMaster,
-    #[error(
-        "the proxy reaches no broker: {0}. Check brokerIP1 of the brokers, the network, and the proxy's TLS keys"
-    )]
+    #[error("the proxy reaches no broker: {0}. {REMEDY}")]
     NoBrokerAnswers(String),
 }
 
-pub(crate) struct Reachability(Mutex<Option<Outage>>);
+pub(crate) struct Reachability {
+    outage: Mutex<Option<Outage>>,
+    partial_outage: Mutex<Option<String>>,
+}
 
 impl Reachability {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Some(Outage::Starting)))
+        Self {
+            outage: Mutex::new(Some(Outage::Starting)),
+            partial_outage: Mutex::default(),
+        }
     }
 
     pub(crate) fn outage(&self) -> Option<Outage> {
-        self.0.lock().clone()
+        self.outage.lock().clone()
     }
 
     /// The outage that only this proxy can see. Others notice themselves that name servers or masters are missing.
@@ -44,15 +50,31 @@ impl Reachability {
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
+    /// Names a master of its cluster that it does not reach, while another one answers, such as the broker around it.
+    pub(crate) fn partial_outage(&self) -> Option<String> {
+        self.partial_outage.lock().clone()
+    }
+
     pub(crate) async fn watch(
         self: Arc<Self>,
         routes: Arc<Routes>,
         client: Client,
         timings: Timings,
     ) {
+        let mut silent = Vec::new();
         loop {
             let outage = probe(&routes, &client, &timings).await.err();
-            let before = std::mem::replace(&mut *self.0.lock(), outage.clone());
+            let before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
+            let silent_before = std::mem::take(&mut silent);
+            if outage.is_none() {
+                silent = silent_masters(&routes, &client, &timings).await;
+            }
+            // A master that has just stopped is silent once, until the name servers notice.
+            self.set_unreachable(
+                silent
+                    .iter()
+                    .find(|address| silent_before.contains(address)),
+            );
             let pause = match outage {
                 Some(outage) => {
                     if is_worth_a_warning(&outage, before.as_ref()) {
@@ -63,6 +85,17 @@ impl Reachability {
                 None => timings.route_refresh,
             };
             tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn set_unreachable(&self, master: Option<&Arc<str>>) {
+        let now = master
+            .map(|address| format!("the proxy does not reach the master at {address}. {REMEDY}"));
+        let before = std::mem::replace(&mut *self.partial_outage.lock(), now.clone());
+        if now != before
+            && let Some(trouble) = now
+        {
+            tracing::warn!("{trouble}");
         }
     }
 }
@@ -77,6 +110,22 @@ fn is_worth_a_warning(outage: &Outage, before: Option<&Outage>) -> bool {
 }
 
 /// Only an answer counts: a port mapping accepts connections without a broker behind it, and so does a broker that demands TLS.
+async fn ask(client: &Client, address: &str, timings: &Timings) -> Result<Command, CallError> {
+    let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext(PROBE_FIELD, "true");
+    client.call(address, request, timings.probe_answer).await
+}
+
+async fn silent_masters(routes: &Routes, client: &Client, timings: &Timings) -> Vec<Arc<str>> {
+    let masters = routes.home_masters().await.unwrap_or_default();
+    let probes = masters.into_iter().map(|address| async move {
+        ask(client, &address, timings)
+            .await
+            .is_err()
+            .then_some(address)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
 async fn probe(routes: &Routes, client: &Client, timings: &Timings) -> Result<(), Outage> {
     let masters = routes
         .all_masters()
@@ -85,10 +134,9 @@ async fn probe(routes: &Routes, client: &Client, timings: &Timings) -> Result<()
     if masters.is_empty() {
         return Err(Outage::NoMaster);
     }
-    let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext(PROBE_FIELD, "true");
     let calls = masters
         .iter()
-        .map(|address| Box::pin(client.call(address, request.clone(), timings.probe_answer)));
+        .map(|address| Box::pin(ask(client, address, timings)));
     match select_ok(calls).await {
         Ok(_) => Ok(()),
         Err(error) => Err(Outage::NoBrokerAnswers(error.to_string())),
