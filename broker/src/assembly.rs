@@ -9,6 +9,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::Client;
+use minimq_remoting::internal::CatalogClient;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -18,6 +19,7 @@ use crate::archiver::Archiver;
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
+use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
@@ -370,6 +372,27 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         tasks: tasks.clone(),
         registering: tokio::sync::Mutex::default(),
     });
+    let cluster = Arc::new(Cluster {
+        config: config.clone(),
+        identity: identity.clone(),
+        clock: clock.clone(),
+        store: store.clone(),
+        log: log.clone(),
+        catalog: catalog.clone(),
+        positions: positions.clone(),
+        pulls: pulls.clone(),
+        filters: filters.clone(),
+        quotas: quotas.clone(),
+        replication: replication.clone(),
+        peers: peers.clone(),
+        access: access.clone(),
+        stopping: stopping.clone(),
+        name_servers: CatalogClient::new(peers.name_servers(config.clone()), &identity.cluster)
+            .needs_access_control(access.is_some()),
+        turn: Default::default(),
+        view: Mutex::default(),
+        rounds: Default::default(),
+    });
 
     Arc::new(Broker {
         identity: Identity::clone(&identity),
@@ -428,5 +451,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         receives,
         replication,
         registrar,
+        cluster,
     })
 }

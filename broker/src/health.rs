@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use minimq_common::monitoring::Trouble;
 use minimq_protocol::perm;
 use minimq_store::Shut;
+use minimq_store::internal::stranded_records;
 
 use crate::base::name_servers_of;
 use crate::ha::rival_text;
@@ -51,7 +52,13 @@ impl Broker {
         let permission = self.config.get().broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let reason = self.log.trouble().or(timers).or(rival).or(unreadable);
+        let reason = self
+            .log
+            .trouble()
+            .or_else(|| self.cluster.why_closed())
+            .or(timers)
+            .or(rival)
+            .or(unreadable);
         reason
             .or_else(|| self.access.as_ref()?.trouble())
             .or_else(|| minimq_common::tls::trouble(&*self.config.to_arc()))
@@ -61,6 +68,7 @@ impl Broker {
             })
             .map(Trouble::new)
             .or_else(|| Some(Trouble::new(self.replication.why_users_unstored()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.cluster.warning()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archiver.damage()?).waiting()))
@@ -73,6 +81,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.archive_reads.cache_shortage()?).waiting()))
             .or(proxy)
             .or_else(|| Some(Trouble::new(self.replication.users_warning()?).waiting()))
+            .or_else(|| Some(Trouble::new(stranded_records(&self.store)?).waiting()))
     }
 
     /// Why this broker takes no messages: from producers, or as a slave from its master.

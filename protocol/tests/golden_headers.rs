@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::*;
+use minimq_protocol::internal::catalog::map::CatalogHeader;
 use minimq_protocol::{Command, ExtFields, Header, HeaderError};
 
 use crate::support::frames::golden_frames;
@@ -102,6 +103,10 @@ typed! {
         31006 => HandleDeadLettersRequest,
         31007 => MoveQueueOffsetRequest,
         31085 => UpdateAccountQuotaRequest,
+        31100 => CatalogHeader,
+        31101 => CatalogHeader,
+        31102 => CatalogHeader,
+        31103 => CatalogHeader,
         1011 => RemoveMemberRequest,
         31020 => ReportMemberRequest,
         31022 => ElectMasterRequest,
@@ -168,7 +173,8 @@ typed! {
 const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
-    31032, 31034, 31041, 31043, 31060, 31061, 400, 401, 200151, 31086, 31073, 31052, 31053,
+    31032, 31034, 31041, 31043, 31060, 31061, 400, 401, 200151, 31086, 31073, 31052, 31053, 31110,
+    31111, 31112,
 ];
 
 /// Requests that nobody serves.

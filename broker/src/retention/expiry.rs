@@ -147,6 +147,10 @@ impl Retention {
         if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
             return;
         }
+        // The catalog may have longer times.
+        if !self.log.catch_up.is_current() {
+            return;
+        }
         let Ok(ages) = self.log.expiry_clock.ages() else {
             return;
         };

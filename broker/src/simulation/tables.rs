@@ -13,8 +13,10 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         floors,
         archived,
         groups,
+        catalog,
         account_quotas,
         offsets,
+        late_starts,
         locks,
         delay,
         ended,
@@ -46,7 +48,9 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     content.extend(offsets.all().map(|offsets| format!("offsets {offsets:?}")));
     let changes = archived
         .items(usize::MAX)
+        .chain(catalog.items())
         .chain(account_quotas.items())
+        .chain(late_starts.items())
         .chain(received.items(usize::MAX))
         .flatten()
         .chain(timers.changes())

@@ -10,9 +10,11 @@ use minimq_protocol::body::{
 };
 
 use super::archive_change::{ArchiveEdit, Owner};
+use super::catalog_copy::CopyEdit;
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
+use super::late_starts::{LATE_START, LateStart};
 
 /// The ends of queues are written as the offsets of this group, a name that no group can have. Releases up to `5dcdc27` give up a
 /// journal with an unknown kind of change. They apply these offsets, and forget them with the snapshot's last change.
@@ -59,6 +61,7 @@ pub(crate) enum Change {
         group: String,
         topic: Option<String>,
     },
+    LateStart(LateStart),
     /// A queue gets a lock holder, or loses it.
     Lock {
         group: String,
@@ -122,6 +125,12 @@ pub(crate) enum Change {
         topic: Arc<str>,
         share: Option<i32>,
     },
+    ModeRemoved {
+        group: Arc<str>,
+        topic: String,
+    },
+    /// The copy of the cluster's catalog changes.
+    Catalog(CopyEdit),
 }
 
 impl Change {
@@ -163,6 +172,10 @@ impl Change {
             } => out.offsets(group, topic, queues),
             Self::QueueEnds { topic, ends } => out.offsets(QUEUE_ENDS, topic, ends),
             Self::OffsetsDeleted { group, topic } => out.kind(7).text(group).optional(topic),
+            Self::LateStart(start) => out
+                .kind(7)
+                .text(LATE_START)
+                .optional(&Some(start.to_text())),
             Self::Lock {
                 group,
                 queue,
@@ -219,6 +232,8 @@ impl Change {
                 .text(group)
                 .text(topic)
                 .number(share.map_or(0, |share| i64::from(share) + 1)),
+            Self::Catalog(edit) => edit.encode(out.kind(40)),
+            Self::ModeRemoved { group, topic } => out.kind(41).text(group).text(topic),
         };
     }
 
@@ -251,10 +266,14 @@ impl Change {
                     }
                 }
             }
-            7 => Self::OffsetsDeleted {
-                group: read.text()?,
-                topic: read.optional()?,
-            },
+            7 => {
+                let (group, topic) = (read.text()?, read.optional()?);
+                let start = topic
+                    .as_deref()
+                    .filter(|_| group == LATE_START)
+                    .and_then(LateStart::parse);
+                start.map_or(Self::OffsetsDeleted { group, topic }, Self::LateStart)
+            }
             8 => Self::Lock {
                 group: read.text()?,
                 queue: MessageQueue::new(read.text()?, read.text()?, read.small()?),
@@ -331,6 +350,11 @@ impl Change {
             },
             24 => ArchiveEdit::decode_change(&mut read)?,
             25 => Self::ArchiveOwner(Owner::decode(&mut read)?),
+            40 => Self::Catalog(CopyEdit::decode(&mut read)?),
+            41 => Self::ModeRemoved {
+                group: read.text()?.into(),
+                topic: read.text()?,
+            },
             _ => return None,
         })
     }

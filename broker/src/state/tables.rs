@@ -8,6 +8,7 @@ use crate::filter::registered::RegisteredFilters;
 
 use super::account_quotas::AccountQuotas;
 use super::archived::Archived;
+use super::catalog_copy::CatalogCopy;
 use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
@@ -17,6 +18,7 @@ use super::floors::Floors;
 use super::groups::GroupTable;
 use super::in_flight::Received;
 use super::in_flight_queue::Queue;
+use super::late_starts::LateStarts;
 use super::locks::{QueueLock, QueueLocks};
 use super::offsets::{OffsetTable, Queues};
 use super::topics::TopicTable;
@@ -24,12 +26,14 @@ use super::topics::TopicTable;
 /// The tables. Services read them, and change them through the journal.
 #[derive(Debug)]
 pub(crate) struct Tables {
+    pub(crate) catalog: Arc<CatalogCopy>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) floors: Arc<Floors>,
     pub(crate) archived: Arc<Archived>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) late_starts: LateStarts,
     pub(crate) locks: Arc<QueueLocks>,
     pub(crate) delay: Arc<DelayQueue>,
     pub(crate) ended: Ended,
@@ -43,12 +47,14 @@ pub(crate) struct Tables {
 impl Tables {
     pub(crate) fn empty(filters: Arc<RegisteredFilters>) -> Self {
         Self {
+            catalog: Arc::default(),
             topics: Arc::default(),
             floors: Arc::default(),
             archived: Arc::default(),
             groups: Arc::default(),
             account_quotas: AccountQuotas::default(),
             offsets: Arc::default(),
+            late_starts: LateStarts::default(),
             locks: Arc::default(),
             delay: Arc::default(),
             ended: Ended::default(),
@@ -66,6 +72,7 @@ impl Tables {
                 self.topics.remove(version, &topic);
                 // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
                 self.offsets.remove_topic(&topic);
+                self.late_starts.remove_topic(&topic);
                 self.floors.topic_deleted(&topic);
                 self.archived.delete_topic(&topic);
                 self.received.forget(None, Some(&topic));
@@ -92,8 +99,10 @@ impl Tables {
             } => self.offsets.set(&group, &topic, &queues),
             Change::OffsetsDeleted { group, topic } => {
                 self.offsets.remove(&group, topic.as_deref());
+                self.late_starts.remove(&group, topic.as_deref());
                 self.received.forget(Some(&group), topic.as_deref());
             }
+            Change::LateStart(start) => self.late_starts.set(start),
             Change::Lock {
                 group,
                 queue,
@@ -122,6 +131,10 @@ impl Tables {
                 topic,
                 share,
             } => self.received.set_mode(group, topic, share),
+            Change::ModeRemoved { group, topic } => {
+                self.received.forget_modes(Some(&group), Some(&topic))
+            }
+            Change::Catalog(edit) => self.catalog.apply(edit),
             // These concern the log, not the tables.
             Change::CopiesFollow
             | Change::CopiesNoted
@@ -189,10 +202,12 @@ impl Tables {
             // These set offsets too. If a group has gone back to pulling, its own must come later.
             .chain(self.received.items(most_queues))
             .chain(offsets)
+            .chain(self.late_starts.items())
             .chain(locks)
             .chain(self.account_quotas.items())
             .chain(filters.map(|change| vec![change]))
             .chain(deployed)
+            .chain(self.catalog.items())
             .chain(self.progress().map(|change| vec![change]))
     }
 
@@ -239,10 +254,13 @@ impl Tables {
         self.account_quotas.swap(&other.account_quotas);
         self.offsets.swap(&other.offsets);
         self.received.swap(&other.received);
+        self.late_starts.swap(&other.late_starts);
         self.locks.swap(&other.locks);
         self.delay.replace(other.delay.to_wrapper());
         self.ended.swap(&other.ended);
         self.timers.swap(&other.timers);
+        // Last, because its version says that the other tables are current.
+        self.catalog.swap(&other.catalog);
     }
 
     /// Takes the offsets of a file or of a master without a journal. That broker may have numbered half messages anew, so it is

@@ -1,6 +1,5 @@
 //! Plans the section `topics`.
 
-use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 
@@ -11,13 +10,15 @@ use minimq_protocol::name;
 use super::attributes::OF_TOPICS;
 use super::format::Topic;
 use super::plan::{Plan, Request, signed_changes};
-use super::state::SetState;
+use super::state::{ClusterState, SetState};
 use crate::commands::topics::MAX_QUEUES;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::order::{WritableQueues, warn_of_new_queues, writable_queues};
+use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 use crate::operations::shorter_time::shortened_from;
 use crate::operations::topics::{TopicUpdate, new_topic};
+use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_of_brokers, reserve_hours};
 use crate::text;
@@ -28,10 +29,11 @@ const MAX_SYS_FLAG: i32 = 3;
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
-    sets: &[SetState],
+    state: &ClusterState,
     name: &str,
     entry: &Topic,
 ) -> Result<(), Failure> {
+    let sets = &state.sets;
     check(plan, sets, name, entry);
     let attributes = plan.checked_attributes(
         &["topics", name, "attributes"],
@@ -40,8 +42,20 @@ pub(super) async fn plan(
     );
     let model = sets.iter().find_map(|set| set.topics.get(name));
     let mut resized = WritableQueues::new();
-    let mut write_queues = BTreeMap::new();
-    for set in plan.chosen_sets(&["topics", name, "sets"], entry.sets.as_ref(), sets) {
+    let mut write_queues = WriteQueues::new();
+    let chosen = chosen_sets(plan, state, name, entry);
+    if let Some(hours) = attributes
+        .get("reserve.time")
+        .and_then(|hours| hours.parse().ok())
+    {
+        // With a catalog, attributes concern all sets.
+        for set in sets.iter().filter(|set| {
+            state.catalog.is_some() || chosen.iter().any(|other| other.master == set.master)
+        }) {
+            find_shorter_time(cx, plan, set, name, hours).await?;
+        }
+    }
+    for set in chosen {
         let before = set.topics.get(name);
         let mut after = applied(
             entry,
@@ -57,11 +71,13 @@ pub(super) async fn plan(
         {
             plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
         }
-        find_losses(cx, plan, set, entry, &after).await?;
+        find_lost_queues(plan, set, entry, &after);
         if before.map(|topic| writable_queues(topic)) != Some(writable_queues(&after)) {
             resized.insert(&set.master.addr, writable_queues(&after));
         }
-        write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        if state.is_active(set) {
+            write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        }
         let settings = of_topic(&after);
         after.extras.attributes = signed_changes(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
@@ -83,6 +99,37 @@ pub(super) async fn plan(
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
+}
+
+/// Leaves out the sets that cannot get the topic.
+fn chosen_sets<'s>(
+    plan: &mut Plan,
+    state: &'s ClusterState,
+    name: &str,
+    entry: &Topic,
+) -> Vec<&'s SetState> {
+    let path = ["topics", name, "sets"];
+    let takes_topic = |set: &&SetState| match has_placements(name) {
+        true => state.is_active(set) || set.topics.contains_key(name),
+        false => !set.is_down(),
+    };
+    let (chosen, left_out): (Vec<_>, Vec<_>) = plan
+        .chosen_sets(&path, entry.sets.as_ref(), &state.sets)
+        .into_iter()
+        .partition(takes_topic);
+    if let Some(set) = left_out
+        .first()
+        .filter(|_| entry.sets.is_some() || chosen.is_empty())
+    {
+        plan.mistake(
+            &path,
+            format!(
+                "{} takes no new topics: `mqadmin cluster status` shows its state",
+                set.master.broker
+            ),
+        );
+    }
+    chosen
 }
 
 fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
@@ -137,13 +184,7 @@ fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> Full
     topic
 }
 
-async fn find_losses(
-    cx: &Context,
-    plan: &mut Plan,
-    set: &SetState,
-    entry: &Topic,
-    after: &FullTopic,
-) -> Result<(), Failure> {
+fn find_lost_queues(plan: &mut Plan, set: &SetState, entry: &Topic, after: &FullTopic) {
     let name = &after.topic_name;
     let before = set.topics.get(name);
     let unread = |topic: &FullTopic| {
@@ -157,7 +198,7 @@ async fn find_losses(
             "more queues are written than read, and nobody gets the messages of the others",
         );
     }
-    let Some(before) = before else { return Ok(()) };
+    let Some(before) = before else { return };
     if after.read_queue_nums < before.read_queue_nums {
         let key = if entry.queues.is_some() {
             "queues"
@@ -172,11 +213,36 @@ async fn find_losses(
             ),
         );
     }
-    if let Some(hours) = reserve_hours(after).filter(|hours| Some(*hours) != reserve_hours(before))
-        && let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await?
-    {
+}
+
+async fn find_shorter_time(
+    cx: &Context,
+    plan: &mut Plan,
+    set: &SetState,
+    name: &str,
+    hours: i64,
+) -> Result<(), Failure> {
+    let path = ["topics", name, "attributes", "reserve.time"];
+    let Some(before) = set
+        .topics
+        .get(name)
+        .filter(|before| reserve_hours(before) != Some(hours))
+    else {
+        return Ok(());
+    };
+    if set.is_down() {
+        if !reserve_hours(before).is_some_and(|old_hours| (1..hours).contains(&old_hours)) {
+            plan.loss(
+                &path,
+                format!(
+                    "{} is down, and may keep messages for longer now",
+                    set.master.broker
+                ),
+            );
+        }
+    } else if let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await? {
         plan.loss(
-            &["topics", name, "attributes", "reserve.time"],
+            &path,
             format!(
                 "messages would no longer be kept for {}",
                 text::hours(old_hours)
@@ -186,18 +252,22 @@ async fn find_losses(
     Ok(())
 }
 
-/// An order configuration follows the queues of its topic. `write_queues` is by set; other sets keep their parts.
+/// An order configuration follows the queues of its topic. Other sets keep their parts.
 async fn plan_order(
     cx: &Context,
     plan: &mut Plan,
     name: &str,
     wanted: Option<bool>,
-    write_queues: BTreeMap<&str, i32>,
+    write_queues: WriteQueues<'_>,
 ) -> Result<(), Failure> {
     let before = cx.admin.order_config(name).await?;
-    let value = wanted
-        .unwrap_or(before.is_some())
-        .then(|| with_queues(before.as_deref().unwrap_or_default(), write_queues));
+    let value = wanted.unwrap_or(before.is_some()).then(|| {
+        with_queues(
+            before.as_deref().unwrap_or_default(),
+            write_queues,
+            OtherSets::Keep,
+        )
+    });
     if value != before {
         cx.admin.check_name_server_access().await?;
     }
@@ -219,24 +289,4 @@ async fn plan_order(
         },
     );
     Ok(())
-}
-
-/// The parts keep their places, which decide the queue of a key.
-pub(super) fn with_queues(order_config: &str, mut write_queues: BTreeMap<&str, i32>) -> String {
-    let mut parts = Vec::new();
-    for (set, old) in order_config
-        .split(';')
-        .filter_map(|part| part.split_once(':'))
-    {
-        let count = write_queues
-            .remove(set)
-            .map_or_else(|| old.to_owned(), |count| count.to_string());
-        parts.push(format!("{set}:{count}"));
-    }
-    parts.extend(
-        write_queues
-            .iter()
-            .map(|(set, count)| format!("{set}:{count}")),
-    );
-    parts.join(";")
 }
