@@ -1,5 +1,9 @@
 //! Several broker sets that keep their settings in the name servers' catalog.
 
 mod commands;
+mod embedded;
+mod filters;
 pub(crate) mod fixture;
 mod joining;
+mod probes;
+mod users;

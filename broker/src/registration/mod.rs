@@ -303,7 +303,7 @@ impl Registrar {
             self.log.catch_up.hear_name_server(answer.has_catalog);
             self.log
                 .expiry_clock
-                .note_name_server(&server, answer.time_ms);
+                .note_name_server(&server, answer.time_ms, &self.identity.address);
         }
         self.registration.note(&server, refusal);
         let registrar = self.clone();
