@@ -7,15 +7,13 @@ use std::time::Duration;
 use minimq::Role;
 use minimq_proxy::Proxy;
 use minimq_proxy::code::*;
-use minimq_proxy::internal::{self, Timings};
+use minimq_proxy::internal::Timings;
 use minimq_store::io::SimulatedDisk;
-use minimq_testkit::{Keys, LocalBroker, Program, name_server};
-use rustix::process::Signal;
+use minimq_testkit::{Keys, LocalBroker, name_server};
 
 use super::sdk::*;
 use super::timeouts::proxy_with_silent_name_server;
 use super::{WAIT, cluster, start};
-use crate::mqadmin::support::{finish, tool};
 use crate::replication::elections::{elected_set, quick_name_servers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,41 +140,4 @@ async fn calls_wait_for_a_silent_name_server_together() {
     for answer in calls.join_all().await {
         is(&answer.status, INTERNAL_SERVER_ERROR, "no name server");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_attempt_after_a_timeout_has_the_present_route() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
-    let named = |keys: Keys| keys.set("namesrvAddr", names.local_addr());
-    let broker = |name| named(Keys::broker(&folder.path().join(name))).set("brokerName", name);
-    let mut frozen = Program::start(broker("frozen").command(env!("CARGO_BIN_EXE_mqbroker")));
-    let long = Duration::from_secs(600);
-    let timings = Timings {
-        route_refresh: long,
-        deadline_margin: long,
-        ..Timings::default()
-    };
-    let proxy = internal::start(&named(Keys::proxy()).config(), timings).unwrap();
-    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
-    sdk.send(message("T", "first")).await;
-
-    let other = LocalBroker::start(broker("other")).await;
-    let admin = |line: String| finish(tool().args(line.split(' '))).out;
-    admin(format!(
-        "updateTopic -t T -b {} -n {}",
-        other.addr(),
-        names.local_addr()
-    ));
-    WAIT.until("the new route", || {
-        admin(format!("topicRoute -t T -n {}", names.local_addr())).contains("other")
-    });
-    frozen.signal(Signal::STOP);
-    let hasty = sdk.with("grpc-timeout", "300m");
-    WAIT.until_async("the timeout", async || {
-        let answer = hasty.try_send(&[message("T", "unanswered")]).await;
-        answer.status.unwrap().code == PROXY_TIMEOUT
-    })
-    .await;
-    is_ok(&sdk.try_send(&[message("T", "again")]).await.status);
 }

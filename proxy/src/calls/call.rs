@@ -257,11 +257,6 @@ impl Call {
         if refusal.code > code::UNAUTHORIZED {
             self.context.routes.fetch_later(topic);
         }
-        if refusal.code == code::PROXY_TIMEOUT {
-            // SDKs try again at once. With the old route, that attempt too would wait for a master that may have been replaced.
-            let call = self.with_timeout(self.context.timings.deadline_margin / 4);
-            let _ = Box::pin(call.fresh_route(topic)).await;
-        }
         Err(refusal)
     }
 }
