@@ -118,6 +118,15 @@ impl Book {
         self.keep(line, &run.out, kept);
     }
 
+    /// Runs a command that must succeed, and records its warning too.
+    fn warned(&mut self, line: &str) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let run = self.run(&words);
+        assert_eq!(run.status, 0, "{line}: {run:?}");
+        self.keep(line, &(run.out + &run.err), Kept::Steady);
+        self.json(&words);
+    }
+
     fn json(&mut self, words: &[&str]) {
         let words: Vec<&str> = words.iter().copied().chain(["--output", "json"]).collect();
         let run = self.run(&words);
@@ -409,7 +418,12 @@ fn brokers(lab: &Lab, book: &mut Book) {
             "updateKvConfig -s SNAP_NS -k k -v v",
             "kvList -s SNAP_NS",
             "deleteKvConfig -s SNAP_NS -k k",
-            "wipeWritePerm -b broker-b",
+        ],
+    );
+    book.warned("wipeWritePerm -b broker-b");
+    book.take(
+        Kept::Steady,
+        &[
             "addWritePerm -b broker-b",
             "cleanExpiredCQ",
             "cleanUnusedTopic -b broker-a",
