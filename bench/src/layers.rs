@@ -24,6 +24,7 @@ const ORDER: Order = Order(&[
     "suite",
     "ratios",
     "dedup",
+    "catalog",
     "filter",
     "replication",
     "timers",

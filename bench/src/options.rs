@@ -62,6 +62,8 @@ pub enum Mode {
     Proxy(ProxyOptions),
     /// Measures quotas: how exact they are, an account beside one that floods, and what they cost.
     Quotas(QuotasOptions),
+    /// Measures a large cluster with and without a catalog: the start of a new set, a failover, and sends.
+    Catalog(CatalogOptions),
 }
 
 /// Options of `append-echo`.
@@ -87,6 +89,32 @@ pub struct BareGrpcOptions {
     /// The address to listen on. Port 0 means a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub(crate) listen: SocketAddr,
+}
+
+/// Options of `catalog`.
+#[derive(Debug, Args)]
+pub struct CatalogOptions {
+    /// The folder with the programs mqnamesrv, mqbroker and mqadmin.
+    #[arg(long)]
+    pub(crate) programs: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// Number of broker sets.
+    #[arg(long, default_value_t = 20)]
+    pub(crate) sets: u16,
+    /// Number of topics. Every set has all of them.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) topics: u32,
+    /// How many masters are killed without a catalog, and again with one.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) failovers: u16,
+    /// How often a new set is started and sent to, with and without a catalog.
+    #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
+    /// Length of each measured run of sends.
+    #[arg(long, default_value = "1", value_parser = seconds)]
+    pub(crate) seconds: Duration,
 }
 
 /// Options of `dedup`.

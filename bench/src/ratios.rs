@@ -65,7 +65,7 @@ pub(crate) fn systems_in_turn<T>(
 
 /// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has ended, and
 /// would slow the next system.
-fn wait_until_quiet(pids: &[u32]) -> anyhow::Result<()> {
+pub(crate) fn wait_until_quiet(pids: &[u32]) -> anyhow::Result<()> {
     let period = Duration::from_millis(200);
     let used = || {
         pids.iter()

@@ -1,0 +1,318 @@
+//! What a catalog costs a large cluster: the start of a new set, a failover, and sends.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command as Process;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use minimq_protocol::body::{BrokerReplicasInfo, TopicConfig, TopicRouteData, TopicsToSet};
+use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::map::{Status, StatusQuery};
+use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::{Command, SerializeType};
+use minimq_remoting::address::reserve;
+
+use crate::frames::Requests;
+use crate::options::CatalogOptions;
+use crate::output::tell;
+use crate::peer::call_once;
+use crate::ratios::{figures, in_turn, tell_header, tell_line, wait_until_quiet};
+use crate::suite::{Folder, Server, run_line};
+
+/// The cluster that gets the catalog.
+const CLUSTER: &str = "DefaultCluster";
+/// A cluster at the same name servers that has none.
+const PLAIN_CLUSTER: &str = "PlainCluster";
+const NAME_SERVERS: usize = 3;
+const TOPICS_PER_REQUEST: usize = 1_000;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+struct Cluster<'o> {
+    options: &'o CatalogOptions,
+    sets: Vec<Set>,
+    name_servers: Vec<Server>,
+}
+
+struct Set {
+    name: String,
+    brokers: Vec<Server>,
+}
+
+/// The figures of a set that was added.
+struct NewSet {
+    ready_ms: f64,
+    sends_per_second: f64,
+}
+
+fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(10)),
+            outcome => return outcome.with_context(|| format!("waited {TIMEOUT:?} for {what}")),
+        }
+    }
+}
+
+fn ms_since(begun: Instant) -> f64 {
+    begun.elapsed().as_secs_f64() * 1e3
+}
+
+fn topic_name(number: u32) -> String {
+    format!("BenchTopic{number}")
+}
+
+fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
+    let (mut reserved, mut peers) = (Vec::new(), Vec::new());
+    for id in 0..NAME_SERVERS {
+        let socket = reserve((Ipv4Addr::LOCALHOST, 0).into())?;
+        peers.push(format!("n{id}-{}", socket.local_addr()?));
+        reserved.push(socket);
+    }
+    let mut servers = Vec::new();
+    for (id, socket) in reserved.iter().enumerate() {
+        let folder = Folder(options.folder.join(format!("n{id}")));
+        folder.create()?;
+        let mut process = Process::new(options.programs.join("mqnamesrv"));
+        process
+            .env("HOME", &folder.0)
+            .args(["--listen", &socket.local_addr()?.to_string()])
+            .args(["--set", "enableControllerInNamesrv=true"])
+            .args(["--set", &format!("controllerDLegerSelfId=n{id}")])
+            .args([
+                "--set",
+                &format!("controllerDLegerPeers={}", peers.join(";")),
+            ]);
+        servers.push(Server::start(process, folder)?);
+    }
+    Ok(servers)
+}
+
+impl<'o> Cluster<'o> {
+    /// Only the sets that will lose their master have a slave.
+    fn start(options: &'o CatalogOptions) -> anyhow::Result<Self> {
+        let mut cluster = Self {
+            options,
+            sets: Vec::new(),
+            name_servers: start_name_servers(options)?,
+        };
+        for number in 0..usize::from(options.sets) {
+            let elects = number < 2 * usize::from(options.failovers);
+            let (name, setting) = (
+                format!("set-{number}"),
+                format!("enableControllerMode={elects}"),
+            );
+            let brokers =
+                (0..=u8::from(elects)).map(|id| cluster.start_broker(&name, id, &setting));
+            let brokers = brokers.collect::<anyhow::Result<_>>()?;
+            cluster.sets.push(Set { name, brokers });
+        }
+        let topics = Vec::from_iter(
+            (0..options.topics).map(|number| TopicConfig::new(topic_name(number)).into()),
+        );
+        for set in &cluster.sets {
+            let master = cluster.settled_master(set)?;
+            for topics in topics.chunks(TOPICS_PER_REQUEST) {
+                let body = TopicsToSet {
+                    topics: topics.to_vec(),
+                }
+                .to_wire();
+                call_once(
+                    master,
+                    &Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST).with_body(body),
+                )?;
+            }
+        }
+        Ok(cluster)
+    }
+
+    fn name_server_list(&self) -> String {
+        Vec::from_iter(
+            self.name_servers
+                .iter()
+                .map(|server| server.addr.to_string()),
+        )
+        .join(";")
+    }
+
+    fn start_broker(&self, set: &str, id: u8, setting: &str) -> anyhow::Result<Server> {
+        let folder = Folder(self.options.folder.join(format!("{set}-{id}")));
+        let settings = [
+            setting,
+            &format!("brokerName={set}"),
+            &format!("brokerId={id}"),
+            &format!("namesrvAddr={}", self.name_server_list()),
+        ];
+        Server::broker(&self.options.programs.join("mqbroker"), folder, &settings)
+    }
+
+    /// The first answer that is a success.
+    fn ask_name_servers(&self, request: &Command) -> anyhow::Result<Command> {
+        let mut answers = self
+            .name_servers
+            .iter()
+            .map(|server| call_once(server.addr, request));
+        answers
+            .find_map(Result::ok)
+            .with_context(|| format!("no name server has accepted request {}", request.code))
+    }
+
+    /// Each set has a topic with its name.
+    fn routed_master(&self, set: &str) -> anyhow::Result<SocketAddr> {
+        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", set);
+        let route = TopicRouteData::from_json(&self.ask_name_servers(&request)?.body)?;
+        let master = route
+            .broker_datas
+            .first()
+            .and_then(|set| set.broker_addrs.get(&0));
+        Ok(master.context("the route has no master")?.parse()?)
+    }
+
+    fn settled_master(&self, set: &Set) -> anyhow::Result<SocketAddr> {
+        wait_for(&format!("the brokers of {}", set.name), || {
+            if set.brokers.len() > 1 {
+                let answer = self
+                    .ask_name_servers(&Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA))?;
+                let sets = BrokerReplicasInfo::from_json(&answer.body)?.replicas_info_table;
+                let in_sync = sets.get(&set.name).map(|set| set.in_sync_replicas.len());
+                ensure!(
+                    in_sync == Some(set.brokers.len()),
+                    "the slave is not in sync"
+                );
+            }
+            self.routed_master(&set.name)
+        })
+    }
+
+    fn wait_until_quiet(&self) -> anyhow::Result<()> {
+        let brokers = self.sets.iter().flat_map(|set| &set.brokers);
+        wait_until_quiet(&Vec::from_iter(
+            brokers.chain(&self.name_servers).map(Server::pid),
+        ))
+    }
+
+    /// Kills a master. Returns the time until the route names another one, and that has stored a message.
+    fn failover_ms(&mut self, index: usize) -> anyhow::Result<f64> {
+        let master = self.settled_master(&self.sets[index])?;
+        let requests = Requests {
+            serialize: SerializeType::Json,
+            queues: 1,
+            size: 1,
+        };
+        let send = requests.send(&topic_name(0), 0, 1)?;
+        call_once(master, &send)?;
+        let begun = Instant::now();
+        self.sets[index]
+            .brokers
+            .retain(|broker| broker.addr != master);
+        wait_for("a new master", || {
+            call_once(self.routed_master(&self.sets[index].name)?, &send)
+        })?;
+        Ok(ms_since(begun))
+    }
+
+    fn failovers_ms(&mut self, first_set: usize) -> anyhow::Result<Vec<f64>> {
+        self.wait_until_quiet()?;
+        let sets = (first_set..).take(self.options.failovers.into());
+        sets.map(|index| self.failover_ms(index)).collect()
+    }
+
+    fn init_catalog(&self) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        let mut process = Process::new(self.options.programs.join("mqadmin"));
+        process.args(["cluster", "init", "--yes", "-n", &self.name_server_list()]);
+        let output = process
+            .output()
+            .with_context(|| format!("cannot start {process:?}"))?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        let took = begun.elapsed();
+        let request = Command::request(request::GET_CATALOG_STATUS)
+            .with_ext("clusterName", CLUSTER)
+            .with_body(StatusQuery::default().to_wire());
+        let status =
+            Status::from_json(&wait_for("a leader", || self.ask_name_servers(&request))?.body)?;
+        ensure!(
+            status.entries >= self.options.topics.into(),
+            "the catalog lacks topics"
+        );
+        tell(format_args!(
+            "`cluster init` takes {took:.1?} for {} sets, and makes {} entries with {} KiB\n",
+            self.sets.len(),
+            status.entries,
+            status.bytes >> 10
+        ))
+    }
+
+    fn measure_new_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
+        let begun = Instant::now();
+        let broker = self.start_broker(name, 0, &format!("brokerClusterName={cluster}"))?;
+        let wanted = if cluster == CLUSTER {
+            Standing::Member
+        } else {
+            Standing::NoCatalog
+        };
+        wait_for("a new set", || {
+            let answer = call_once(
+                self.routed_master(name)?,
+                &Command::request(request::GET_CATALOG_STANDING),
+            )?;
+            let report = StandingReport::from_json(&answer.body)?;
+            ensure!(
+                report.serves && report.standing == wanted,
+                "its standing is {}",
+                report.standing
+            );
+            Ok(())
+        })?;
+        let ready_ms = ms_since(begun);
+        let line = format!(
+            "minimq-bench send --topic Bench-{name} --addr {} --warmup 0.5 --seconds {}",
+            broker.addr,
+            self.options.seconds.as_secs_f64()
+        );
+        let (sends, _) = run_line(&line, None)?;
+        Ok(NewSet {
+            ready_ms,
+            sends_per_second: sends.rate(),
+        })
+    }
+}
+
+/// Measures failovers before and after `cluster init`, and then new sets with and without a catalog in turn. Prints a table.
+pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
+    ensure!(
+        options.failovers <= options.sets / 2,
+        "each failover takes a set of its own: --failovers may be half of --sets at most"
+    );
+    let mut cluster = Cluster::start(options)?;
+    let before = cluster.failovers_ms(0)?;
+    cluster.init_catalog()?;
+    let after = cluster.failovers_ms(before.len())?;
+    let mut added = 0;
+    let new_sets = in_turn(options.rounds.into(), |which| {
+        added += 1;
+        cluster.measure_new_set(&format!("new-{added}"), [CLUSTER, PLAIN_CLUSTER][which])
+    })?;
+    tell_header()?;
+    for (name, pairs) in [
+        (
+            "a new set is ready, ms",
+            figures(&new_sets, |set| set.ready_ms),
+        ),
+        (
+            "failover, ms",
+            after.into_iter().zip(before).map(Into::into).collect(),
+        ),
+        (
+            "send 1 KiB, 8×32, k/s",
+            figures(&new_sets, |set| set.sends_per_second / 1e3),
+        ),
+    ] {
+        tell_line((name, "no catalog", pairs))?;
+    }
+    Ok(())
+}
