@@ -1,7 +1,7 @@
 //! What `mqadmin` and `minimq` need of the broker. No promise covers it.
 
-use crate::broker::Running;
 use crate::log::Phase;
+use crate::start::Running;
 
 pub use crate::archive_restore::restore_archive;
 pub use crate::config::{own_account, users_folder};

@@ -113,10 +113,6 @@ impl CatchUp {
         reached.unwrap_or_else(|_| self.state())
     }
 
-    pub(crate) async fn until_current(&self) {
-        self.until(|state| state.phase == Phase::Current).await;
-    }
-
     /// Whether the catalog has taken a topic away from this set, which only keeps its messages.
     pub(crate) fn has_left(&self, topic: &TopicConfig) -> bool {
         Placement::of(topic) == Placement::NONE && self.has_catalog()

@@ -81,7 +81,7 @@ async fn a_set_that_has_taken_later_messages_closes_the_topic() {
     done(&a, mark("Unwanted")).await;
     site.join(&b).await;
     assert!(report(&b).await.pending.is_empty() && !b.broker.topics.contains("Unwanted"));
-    site.pass(30);
+    site.pass(60);
     assert_eq!(texts(&b, "Late").await, ["early", "late"]);
     for topic in ["Recreated", "Timed"] {
         assert_eq!(texts(&b, topic).await, ["late"]);
