@@ -1,5 +1,10 @@
 //! Several broker sets that keep their settings in the name servers' catalog.
 
 mod commands;
+mod embedded;
+mod filters;
 pub(crate) mod fixture;
 mod joining;
+mod probes;
+mod returning;
+mod users;
