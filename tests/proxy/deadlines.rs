@@ -1,4 +1,4 @@
-//! A receive ends before the SDK gives up, however many slow brokers its topic has.
+//! A receive ends before the SDK gives up, however many slow brokers its topic has. Routes do not grow old.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,6 +20,7 @@ const BROKERS: [&str; 3] = ["a", "b", "c"];
 #[derive(Default)]
 struct EmptyCluster {
     polls: AtomicUsize,
+    routes: AtomicUsize,
 }
 
 impl Service for EmptyCluster {
@@ -33,6 +34,7 @@ impl Service for EmptyCluster {
             self.polls.fetch_add(1, Ordering::Relaxed);
             answer.code = POLLING_TIMEOUT;
         } else if command.code == request::GET_ROUTEINFO_BY_TOPIC {
+            self.routes.fetch_add(1, Ordering::Relaxed);
             let address = answers.connection().local().to_string();
             let route = json!({
                 "brokerDatas": BROKERS.map(|name| json!({"brokerName": name, "brokerAddrs": {"0": address}})),
@@ -71,4 +73,24 @@ async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
             "{deadline}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_route_is_fetched_again_while_no_call_uses_it() {
+    let cluster = Arc::new(EmptyCluster::default());
+    let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+    let server = Server::bind(config, cluster.clone()).unwrap().spawn();
+    let timings = Timings {
+        route_refresh: Duration::from_millis(10),
+        name_server_answer: Duration::from_secs(60),
+        ..Timings::default()
+    };
+    let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
+    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
+    sdk.route("T").await;
+    cluster.routes.store(0, Ordering::Relaxed);
+    super::WAIT.until("more fetches", || {
+        cluster.routes.load(Ordering::Relaxed) > 5
+    });
 }

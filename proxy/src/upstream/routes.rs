@@ -18,6 +18,8 @@ use crate::wire::status::{Refusal, Result};
 
 /// Protects the memory from a wrong answer.
 const MOST_QUEUES: i32 = 65_536;
+/// A route that no call asks for is fetched after so many periods of `route_refresh`. A resize counts on routes younger than 35 s.
+const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
 /// One broker of a topic.
@@ -90,7 +92,7 @@ impl Route {
 
 #[derive(Default)]
 struct Topic {
-    /// The last route, and when a fetch last began.
+    /// The last route, and when a call last had it fetched.
     known: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. When the last one began. If it has failed: when it ended, and why.
     fetching: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
@@ -155,6 +157,15 @@ impl Routes {
             .entry(name.to_owned())
             .or_default()
             .clone();
+        let route = self.update(name, &topic, oldest).await?;
+        if let Some((_, asked)) = &mut *topic.known.lock() {
+            *asked = Instant::now();
+        }
+        Ok(route)
+    }
+
+    /// As [`Routes::fetch`], but the route does not count as used.
+    async fn update(&self, name: &str, topic: &Topic, oldest: Duration) -> Result<Arc<Route>> {
         let begun = Instant::now();
         let mut previous = topic.fetching.lock().await;
         let last = topic.known.lock().as_ref().map(|(route, _)| route.clone());
@@ -181,7 +192,9 @@ impl Routes {
             Err(refusal) => (Instant::now(), Some(refusal.clone())),
         });
         let route = fetched.or_else(|refusal| last.ok_or(refusal))?;
-        *topic.known.lock() = (!route.brokers.is_empty()).then(|| (route.clone(), Instant::now()));
+        let mut known = topic.known.lock();
+        let used = known.as_ref().map_or(asked, |(_, used)| *used);
+        *known = (!route.brokers.is_empty()).then(|| (route.clone(), used));
         Ok(route)
     }
 
@@ -329,7 +342,7 @@ impl Routes {
             .is_some_and(|since| since.elapsed() < self.timings.broker_avoidance)
     }
 
-    /// Forgets what is not in use.
+    /// Forgets what is not in use, and keeps the other routes fresh.
     pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
             self.suspects
@@ -345,6 +358,17 @@ impl Routes {
             self.topics
                 .write()
                 .retain(|_, topic| Arc::strong_count(topic) > 1 || is_used(topic));
+            let oldest = IDLE_PERIODS * self.timings.route_refresh;
+            for (name, topic) in self.topics.read().iter() {
+                let is_old = topic
+                    .fetching
+                    .try_lock()
+                    .is_ok_and(|last| last.as_ref().is_some_and(|(at, _)| at.elapsed() >= oldest));
+                if is_old {
+                    let (routes, name, topic) = (self.clone(), name.clone(), topic.clone());
+                    tokio::spawn(async move { routes.update(&name, &topic, oldest).await });
+                }
+            }
             tokio::time::sleep(self.timings.route_refresh).await;
         }
     }
