@@ -67,7 +67,10 @@ impl Retries {
                 format!("the {what} sending message is forbidden"),
             )
         };
-        if !perm::is_writable(config.broker.broker_permission) {
+        // A consumer that is refused sends its copy to another broker. Replays and the broker's own letters have no such way.
+        if !perm::is_writable(config.broker.broker_permission)
+            && matches!(attempts, Attempts::OneMore)
+        {
             return Err(forbidden(format!(
                 "broker[{}]",
                 self.identity.store_host.ip()
