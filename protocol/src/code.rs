@@ -188,6 +188,7 @@ codes! {
         GET_CATALOG_STANDING = 31110, "B, our own: how it stands to its cluster's catalog.";
         GET_SET_SETTINGS = 31111, "B, our own: its settings as entries of a catalog, with the passwords.";
         JOIN_CATALOG = 31112, "B, our own: its set follows the catalog from now on.";
+        COUNT_REMAINS = 31125, "B, our own: what would be lost without its set, or without some of its queues.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

@@ -7,4 +7,5 @@ pub(crate) mod fixture;
 mod joining;
 mod probes;
 mod returning;
+mod scaling;
 mod users;

@@ -75,15 +75,25 @@ impl Cluster {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        let lowered = self
-            .positions
-            .keep_unread_queues(&topic.topic_name, placement.read);
+        // The operator has given up what a retired set still has.
+        let lowered = match self.is_retired() {
+            true => Ok(()),
+            false => self
+                .positions
+                .keep_unread_queues(&topic.topic_name, placement.read),
+        };
         match lowered {
             Ok(()) => topic.read_queue_nums = placement.read,
             Err(_) if placement == Placement::NONE => topic.perm = perm::READ,
             Err(_) => {}
         }
         lowered
+    }
+
+    fn is_retired(&self) -> bool {
+        self.copy()
+            .set(&self.identity.name)
+            .is_some_and(|set| set.state == SetState::Retired)
     }
 
     fn write_topic(
@@ -144,12 +154,8 @@ impl Cluster {
             .catalog
             .topics
             .look(name, |known| Placement::of(known))?;
-        let is_retired = self
-            .copy()
-            .set(set)
-            .is_some_and(|set| set.state == SetState::Retired);
         let is_closed = self.why_pending(&Kind::Mark.key(name)).is_some();
-        (placement != Placement::NONE && !is_retired && !is_closed).then_some(placement)
+        (placement != Placement::NONE && !self.is_retired() && !is_closed).then_some(placement)
     }
 
     pub(super) fn claim_placement(

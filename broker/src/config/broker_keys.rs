@@ -18,8 +18,8 @@ minimq_common::config! {
         broker_cluster_name: String = "DefaultCluster".into(), "brokerClusterName", important;
         /// 0 for a master, above 0 for a slave.
         broker_id: i64 = 0, "brokerId", important, range(0..=i64::MAX);
-        /// What clients may do with this broker: 6 is read and write, 4 is read only, and 2 is write only. Use 4 to drain the broker before
-        /// maintenance.
+        /// What clients may do with this broker: 6 is read and write, 4 is read only, and 2 is write only. 4 does not stop all sends:
+        /// `mqadmin broker drain` empties a set.
         broker_permission: i32 = 6, "brokerPermission", mutable, range(0..=15);
         /// Maximum number of queues of a topic that is created by a send. Also the number of queues of the topic
         /// `TBW102`. Raise it if producers ask for more queues.

@@ -7,6 +7,7 @@ mod count;
 mod plan;
 mod properties;
 mod receipt;
+mod scaling;
 mod topic_rules;
 
 use std::net::SocketAddr;

@@ -226,6 +226,9 @@ impl Planner<'_> {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;
         }
+        if self.sends.log.tables().catalog.may_refuse_sends() {
+            self.sends.check_scaling(header.topic, known.is_none())?;
+        }
         if !perm::is_writable(self.config.broker.broker_permission)
             && known.as_ref().is_some_and(|t| t.order)
         {

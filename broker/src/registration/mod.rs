@@ -1,6 +1,7 @@
 //! Registers this broker and its topics at every name server: at start, every 30 s, at once after a change, and when a
 //! name server is back.
 
+mod draining;
 mod name_servers;
 mod rival;
 
@@ -374,6 +375,9 @@ impl Registrar {
         // A single topic is not compressed.
         let is_asked = config.broker.compressed_register && topics.topic_config_table.len() > 1;
         mask_permissions(&mut topics.topic_config_table, &config);
+        if let Some(set) = self.log.tables().catalog.set(&self.identity.name) {
+            draining::mask(&mut topics.topic_config_table, set.state);
+        }
         let body = FullRegistration {
             filter_server_list: self.filter_servers.addresses(),
             topics,

@@ -23,6 +23,7 @@ mod query;
 mod quotas;
 mod receive;
 mod received_queues;
+mod remains;
 pub(crate) mod replication;
 mod reset;
 mod retries;

@@ -19,7 +19,7 @@ use super::context::RequestContext;
 use super::{
     access, admin, archive, assignment, catching_up, clients, cluster, expiry, filter_servers,
     filters, groups, heartbeat, locks, offsets, one_queue, pull, query, quotas, receive,
-    received_queues, replication, reset, retries, sdk, send, statistics, timers, topics,
+    received_queues, remains, replication, reset, retries, sdk, send, statistics, timers, topics,
     transactions, users, withdrawal,
 };
 
@@ -334,6 +334,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_CATALOG_STANDING => cx.slow_as(command, cluster::standing),
         request::GET_SET_SETTINGS => cx.slow(command, cluster::settings),
         request::JOIN_CATALOG => cx.slow(command, cluster::join),
+        request::COUNT_REMAINS => cx.slow(command, remains::count),
         request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

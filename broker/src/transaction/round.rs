@@ -29,7 +29,7 @@ use crate::log::journal::{Origin, first_half};
 use crate::log::records::{copy_of, with_properties};
 use crate::log::{CopyRoom, Durability};
 use crate::statistics::Ending;
-use crate::waiting::{Work, fits, is_topic_deleted};
+use crate::waiting::{Work, fits, is_topic_deleted, longest_transaction_ms};
 
 use super::decide::{Decision, Half, Rules};
 use super::half::{BATCH, QUEUE};
@@ -277,7 +277,6 @@ impl Round {
             };
         }
         let keys = &self.config.broker;
-        let retention_s = self.config.store.file_reserved_time.saturating_mul(3_600);
         let trusted_ms = self
             .transactions
             .log
@@ -290,11 +289,8 @@ impl Round {
             now_ms: trusted_ms.unwrap_or_else(|| self.transactions.clock.now_ms()),
             immunity_ms: keys.transaction_time_out,
             max_checks: keys.transaction_check_max,
-            // It may wait as long as a timer, however short the retention is.
             max_age_ms: match trusted_ms {
-                Some(_) => retention_s
-                    .max(self.config.timers.max_delay_s)
-                    .saturating_mul(1000),
+                Some(_) => longest_transaction_ms(&self.config),
                 None => i64::MAX,
             },
         };

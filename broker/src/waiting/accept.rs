@@ -71,3 +71,11 @@ pub(crate) fn refuse_timer(
         None => Ok(()),
     }
 }
+
+/// A half message may wait as long as a timer, however short the retention is.
+pub(crate) fn longest_transaction_ms(config: &BrokerConfig) -> i64 {
+    let retention_s = config.store.file_reserved_time.saturating_mul(3_600);
+    retention_s
+        .max(config.timers.max_delay_s)
+        .saturating_mul(1000)
+}

@@ -14,11 +14,13 @@
 //! | `accept` | which time a send asks for |
 //! | `schedule`, `timers`, `levels` | which message is delivered or moved next |
 //! | `recall`, `list`, `listings` | recall and list timers |
+//! | `census` | counts what waits |
 //!
 //! Each timer waits as a record in one internal queue, whose entries hold the due times. The journal says which are finished.
 //! `transaction` decides which half message is next.
 
 mod accept;
+mod census;
 mod copy;
 mod keep;
 mod levels;
@@ -47,7 +49,8 @@ use crate::log::Log;
 use crate::state::{DelayQueue, TopicTable};
 use crate::statistics::Stats;
 
-pub(crate) use accept::{due_of, no_number, refuse_timer};
+pub(crate) use accept::{due_of, longest_transaction_ms, no_number, refuse_timer};
+pub(crate) use census::Census;
 pub(crate) use copy::fits;
 pub(crate) use queue::{WaitQueue, is_topic_deleted};
 pub(crate) use timers::{LATE_ENDS_MS, Timers};

@@ -115,6 +115,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::PREVIEW_EXPIRY, &[]),
     (request::PURGE_TOPIC, &["topic", "before"]),
     (request::GET_ARCHIVE_STATUS, &[]),
+    (request::COUNT_REMAINS, &[]),
     (request::VERIFY_ARCHIVE, &[]),
     (request::ADOPT_ARCHIVE, &[]),
     (request::FIND_ARCHIVE_ORPHANS, &[]),

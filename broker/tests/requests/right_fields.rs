@@ -376,6 +376,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (with(DELETE_SUBSCRIPTIONGROUP, &[("groupName", "G2")]), 0),
         (of_topic(PREVIEW_EXPIRY), 0),
         (of_topic(GET_ARCHIVE_STATUS), 0),
+        (Command::request(COUNT_REMAINS).with_body("{}"), 0),
         // This broker has no archive.
         (of_topic(VERIFY_ARCHIVE), 1),
         (Command::request(ADOPT_ARCHIVE), 1),

@@ -21,6 +21,7 @@ mod own;
 mod preflight;
 mod quotas;
 mod receiving;
+mod remains;
 mod remedies;
 mod retention;
 mod sets;

@@ -19,14 +19,21 @@ pub(super) fn index_of(key: &str, queues: usize) -> usize {
 /// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order), whether their brokers are there or not.
 #[derive(Debug)]
 pub(super) struct AllQueues {
-    /// The route from which they were last updated.
-    route: Arc<Route>,
+    /// The route from which they were last updated. `None`: a broker has said that they may be out of date.
+    route: Option<Arc<Route>>,
     /// The number of queues of each broker that a route has had.
     counts: BTreeMap<String, i32>,
     queues: Vec<MessageQueue>,
 }
 
 impl Shared {
+    /// During a resize, the order configuration may change without the route.
+    pub(super) fn outdate_queues(&self, topic: &str) {
+        if let Some(mut all) = self.all_queues.get_mut(topic) {
+            all.route = None;
+        }
+    }
+
     /// The queue of a key. With strict order it does not change when a broker leaves the route.
     pub(super) async fn queue_of_key(&self, topic: &str, key: &str) -> Result<MessageQueue> {
         let route = self.route(topic).await?;
@@ -43,7 +50,7 @@ impl Shared {
         let is_known = self
             .all_queues
             .get(topic)
-            .is_some_and(|all| all.route == route);
+            .is_some_and(|all| all.route.as_ref() == Some(&route));
         if !is_known {
             // Routes have the order configuration only with `orderMessageEnable`.
             let order = crate::Admin::new(self.core.clone())
@@ -67,7 +74,7 @@ impl Shared {
             self.all_queues.insert(
                 topic.to_owned(),
                 AllQueues {
-                    route,
+                    route: Some(route),
                     counts,
                     queues,
                 },

@@ -252,6 +252,9 @@ impl Shared {
                 Ok(receipt) => return Ok(receipt),
                 Err(error) => error,
             };
+            if error.refusal_kind() == Some(RefusalKind::StaleRoute) {
+                self.outdate_queues(&outgoing.topic);
+            }
             attempts.has_timed_out |= matches!(error, Error::Call(CallError::Timeout { .. }));
             Box::pin(self.stay_if_uncertain(&outgoing.topic, &error, &target, &mut attempts)).await;
             let may_repeat = self.may_repeat(&error, &target, &attempts);

@@ -324,6 +324,11 @@ pub const TABLE: &[Row] = {
             ],
         },
         Row {
+            what: "count what is left at a set",
+            codes: &[COUNT_REMAINS],
+            asks: &[Cluster(Inspect)],
+        },
+        Row {
             what: "show users and ACLs, check a right",
             codes: &[
                 AUTH_GET_USER,

@@ -49,6 +49,7 @@ mod repeat;
 mod replaced_entries;
 pub(crate) mod replication;
 pub(crate) mod retention;
+mod scaling;
 pub(crate) mod send;
 mod send_input;
 pub(crate) mod sending;

@@ -31,7 +31,7 @@ pub(crate) async fn warn_of_new_queues(
     if is_ordered && moves_keys(cx, name, planned).await && may_have_messages(cx, name).await {
         cx.reach.warn(format!(
             "this changes the writable queues of the ordered topic {name}, so a new message can pass an earlier one with the same key. \
-             To keep the order, pause its producers until its groups have no lag"
+             To keep the order, pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that"
         ));
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod proxies;
 pub(crate) mod quotas;
 pub(crate) mod ranking;
 pub(crate) mod reading;
+pub(crate) mod remains;
 pub(crate) mod replication;
 pub(crate) mod search;
 pub(crate) mod selection;

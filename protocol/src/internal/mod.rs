@@ -2,6 +2,7 @@
 
 pub mod catalog;
 pub mod dedup;
+pub mod remains;
 pub mod verdicts;
 
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.

@@ -47,7 +47,7 @@ impl Positions {
     }
 
     /// The groups whose progress in a topic this broker keeps. It does not keep that of a group that broadcasts.
-    fn consumers_of(&self, topic: &str) -> Vec<String> {
+    pub(crate) fn consumers_of(&self, topic: &str) -> Vec<String> {
         if let Some(owner) = name::group_of_retry_topic(topic) {
             return vec![owner.to_owned()];
         }

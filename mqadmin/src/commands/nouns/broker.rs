@@ -8,6 +8,7 @@ use super::{Noun, Verb};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::brokers::{MembersArgs, UpdateBrokerConfigArgs, get_config, update_config};
 use crate::commands::overview::BROKER_COLUMNS;
+use crate::commands::scaling;
 use crate::context::Context;
 use crate::queries::overview::{BrokerState, broker_states};
 use crate::report::Report;
@@ -20,7 +21,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("list", "clusterList"),
         Verb::Own(CommandSpec {
             name: "broker describe",
-            about: "Show a broker's settings, and the health of its set's members",
+            about: "Show a broker's settings, its set's health, and the messages left there",
             example: "broker describe broker-a",
             danger: None,
             run: &Run::<BrokerArgs>(|cx, args| Box::pin(describe(cx, args))),
@@ -32,6 +33,9 @@ pub(super) const NOUN: Noun = Noun {
             danger: None,
             run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args.broker.target(), &args.set))),
         }),
+        Verb::Own(scaling::DRAIN),
+        Verb::Own(scaling::RESUME),
+        Verb::Own(scaling::RETIRE),
     ],
 };
 
@@ -69,13 +73,17 @@ async fn describe(cx: &Context, args: &BrokerArgs) -> Outcome {
     .await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
-    Ok(Report::new(json!({ "broker": args.broker }))
+    let report = Report::new(json!({ "broker": args.broker }))
         .section("settings", settings)
         .section(
             "members",
             Report::default().columns(&members, BROKER_COLUMNS),
         )
-        .lines(members.iter().filter_map(BrokerState::notice)))
+        .lines(members.iter().filter_map(BrokerState::notice));
+    Ok(match members.iter().find(|member| member.place.id == 0) {
+        Some(master) => scaling::describe_set(cx, report, &master.place).await,
+        None => report,
+    })
 }
 
 /// Changes one key after the other. A cluster includes its slaves.

@@ -8,6 +8,7 @@ use super::{Noun, Verb, optional_cluster, positional};
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::retention::{PurgeTopicArgs, purge};
+use crate::commands::scaling;
 use crate::commands::topics::{MAX_QUEUES, permission};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -53,6 +54,7 @@ pub(super) const NOUN: Noun = Noun {
             danger: Some("deletes the topic and all its queues"),
             run: &Run::<DeleteArgs>(|cx, args| Box::pin(delete(cx, args))),
         }),
+        Verb::Own(scaling::RESIZE),
         Verb::Alias("produce", "send"),
         Verb::Alias("consume", "consume"),
         Verb::Alias("tail", "tail"),

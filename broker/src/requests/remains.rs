@@ -1,0 +1,264 @@
+//! Counts what would be lost without this set, or without some of its queues: code 31125.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::internal::remains::{Remainder, Remains, RemainsKind, RemainsQuery};
+use minimq_protocol::{Command, name};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+use crate::state::MAX_QUEUES;
+use crate::waiting::Census;
+
+use super::context::{Handled, success};
+
+/// How long a count waits until the queues have the messages that were stored before it.
+const DISPATCH_WAIT: Duration = Duration::from_secs(2);
+const HOUR_MS: i64 = 3_600_000;
+
+/// By topic, the lowest queue id that counts.
+type FirstQueues = BTreeMap<String, i32>;
+
+pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
+    broker.log.refuse_on_slave()?;
+    let query = RemainsQuery::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let is_whole_set = query.first_queues.is_none();
+    let mut topics = query.first_queues.unwrap_or_else(|| all_topics(broker));
+    let mut counter = Counter {
+        broker,
+        items: Vec::new(),
+    };
+    if query.only_lag {
+        counter.unconsumed(&topics);
+        counter.items.retain(|item| item.group.is_some());
+    } else {
+        topics.extend(topics_of_receivers(broker, &topics));
+        let is_wanted = |topic: &str, queue_id| {
+            topics
+                .get(topic)
+                .map_or(is_whole_set, |first| queue_id >= *first)
+        };
+        // A message may move meanwhile: from waiting to its queue, back to waiting as a retry, and to the dead letters. The counts follow
+        // it in that order, so they may see it twice, but do not miss it.
+        let mut census = Census::default();
+        wait_for_dispatch(broker)?;
+        broker.waiting.extend_census(&mut census, &is_wanted)?;
+        counter.unconsumed(&topics);
+        wait_for_dispatch(broker)?;
+        broker.waiting.extend_census(&mut census, &is_wanted)?;
+        counter.items.extend(census.into_items());
+        counter.kept(&topics)?;
+        if is_whole_set {
+            counter.all_of(
+                RemainsKind::DeadLetters,
+                name::TRANS_CHECK_MAX_TIME_TOPIC,
+                0,
+            );
+        }
+    }
+    Ok(success(request).with_body(
+        Remains {
+            items: counter.items,
+        }
+        .to_wire(),
+    ))
+}
+
+fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
+    let end = broker.store.log().max_offset();
+    if broker.store.dispatcher().wait_for(end, DISPATCH_WAIT) {
+        return Ok(());
+    }
+    Err(Refusal::error(
+        "the newest messages still wait for the slaves or the disk, so try again",
+    ))
+}
+
+fn all_topics(broker: &Broker) -> FirstQueues {
+    let names = broker
+        .topics
+        .snapshot()
+        .1
+        .into_iter()
+        .map(|topic| topic.topic_name.clone());
+    names
+        .filter(|topic| broker.catalog.check_name(topic).is_ok())
+        .map(|topic| (topic, 0))
+        .collect()
+}
+
+/// A group that receives gets its retries and replays only from the sets that have their topic.
+fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
+    let mut found = FirstQueues::new();
+    for (topic, _) in topics.iter().filter(|(_, first)| **first == 0) {
+        for group in broker.offsets.groups_of(topic) {
+            if broker.log.tables().receives(&group, topic) {
+                found.extend([(name::retry_topic(&group), 0), (name::dlq_topic(&group), 0)]);
+            }
+        }
+    }
+    found
+}
+
+struct Counter<'b> {
+    broker: &'b Broker,
+    items: Vec<Remainder>,
+}
+
+/// A queue that has messages.
+struct Queue {
+    id: i32,
+    offsets: Range<i64>,
+}
+
+impl Counter<'_> {
+    fn unconsumed(&mut self, topics: &FirstQueues) {
+        for (topic, &first) in topics {
+            let queues = self.queues(topic, first);
+            if queues.is_empty() {
+                continue;
+            }
+            let mut groups = self.broker.positions.consumers_of(topic);
+            groups.retain(|group| !name::is_system_group(group));
+            groups.sort();
+            groups.dedup();
+            for group in &groups {
+                self.of_group(group, topic, &queues);
+            }
+            if groups.is_empty() && !topic.starts_with(name::DLQ_PREFIX) {
+                self.all_of(kind_of_lag(topic), topic, first);
+            }
+        }
+    }
+
+    fn of_group(&mut self, group: &str, topic: &str, queues: &[Queue]) {
+        let Broker {
+            positions,
+            log,
+            clients,
+            ..
+        } = self.broker;
+        let mut lag = Remainder {
+            kind: kind_of_lag(topic),
+            topic: Some(topic.to_owned()),
+            group: Some(group.to_owned()),
+            has_members: clients.subscribes(group, topic) == Some(true),
+            ..Remainder::default()
+        };
+        let mut in_flight = Remainder {
+            kind: RemainsKind::InFlight,
+            ..lag.clone()
+        };
+        for queue in queues {
+            let Range { start, end } = queue.offsets;
+            let undispatched =
+                (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
+            let waiting = match positions.received_figures(group, topic, queue.id) {
+                Some(received) => {
+                    let due_ms = log
+                        .tables()
+                        .received_queue((group, topic), queue.id, |pending| {
+                            pending.runs().map(|(_, run)| run.due_ms).max()
+                        });
+                    in_flight.count += received.in_flight;
+                    in_flight.ends_ms =
+                        in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
+                    received.waiting + undispatched
+                }
+                None => end - positions.position(group, topic, queue.id).max(start),
+            };
+            if waiting > 0 {
+                lag.count += waiting;
+                lag.ends_ms = lag.ends_ms.max(self.expiry_ms(topic, queue.id, end - 1));
+            }
+        }
+        self.add(lag);
+        self.add(in_flight);
+    }
+
+    /// The messages that stay needed although no consumer waits for them.
+    fn kept(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
+        for (topic, &first) in topics {
+            if let Some(group) = name::group_of_dlq_topic(topic) {
+                let open = self.broker.retries.open_letters(group)?;
+                self.add(Remainder {
+                    kind: RemainsKind::DeadLetters,
+                    topic: Some(topic.clone()),
+                    count: open.iter().map(|range| range.end - range.start).sum(),
+                    ends_ms: open
+                        .last()
+                        .and_then(|last| self.expiry_ms(topic, 0, last.end - 1)),
+                    ..Remainder::default()
+                });
+            } else if self.broker.log.tables().listed_hours(topic) > 0
+                && !topic.starts_with(name::RETRY_PREFIX)
+            {
+                self.all_of(RemainsKind::Archived, topic, first);
+            }
+        }
+        Ok(())
+    }
+
+    fn all_of(&mut self, kind: RemainsKind, topic: &str, first: i32) {
+        let queues = self.queues(topic, first);
+        self.add(Remainder {
+            kind,
+            topic: Some(topic.to_owned()),
+            count: queues
+                .iter()
+                .map(|queue| queue.offsets.end - queue.offsets.start)
+                .sum(),
+            ends_ms: queues
+                .iter()
+                .filter_map(|queue| self.expiry_ms(topic, queue.id, queue.offsets.end - 1))
+                .max(),
+            ..Remainder::default()
+        });
+    }
+
+    fn add(&mut self, item: Remainder) {
+        if item.count > 0 {
+            self.items.push(item);
+        }
+    }
+
+    fn queues(&self, topic: &str, first: i32) -> Vec<Queue> {
+        let Broker { store, topics, .. } = self.broker;
+        let count = topics
+            .get(topic)
+            .map_or(0, |topic| topic.read_queue_nums.max(topic.write_queue_nums));
+        let queue = |id| {
+            // The log also knows the messages that are not in their queue yet.
+            let end = store.log_store().next_queue_offset(topic, id).get();
+            Queue {
+                id,
+                offsets: store.reader().min_offset(topic, id).get().max(0)..end,
+            }
+        };
+        (first.max(0)..count.min(MAX_QUEUES))
+            .map(queue)
+            .filter(|queue| !queue.offsets.is_empty())
+            .collect()
+    }
+
+    fn expiry_ms(&self, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
+        let broker = self.broker;
+        let stored_ms =
+            broker
+                .archive_reads
+                .time_for_metrics(&broker.store, topic, queue_id, offset)?;
+        let hours = broker.log.tables().kept_hours(&broker.config.get(), topic);
+        Some(stored_ms.saturating_add(hours.saturating_mul(HOUR_MS)))
+    }
+}
+
+fn kind_of_lag(topic: &str) -> RemainsKind {
+    match name::group_of_retry_topic(topic) {
+        Some(_) => RemainsKind::Retries,
+        None => RemainsKind::Lag,
+    }
+}

@@ -1,0 +1,22 @@
+//! What is left at a broker set. Only brokers of mini-MQ know this request.
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
+
+use super::{Admin, body};
+use crate::error::Result;
+
+impl Admin {
+    /// What would be lost without this master's set, or without some of its queues (31125).
+    #[doc(hidden)]
+    pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Vec<Remainder>> {
+        let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());
+        Ok(body(
+            addr,
+            &self.call_long(addr, request).await?,
+            Remains::from_json,
+        )?
+        .items)
+    }
+}

@@ -1,0 +1,11 @@
+//! Changes the queues and sets of topics without breaking their order, and empties sets. `docs/scaling.md` has the steps.
+//!
+//! Each step is stored in the catalog before it takes effect, and may be repeated. Brokers only obey the entries.
+
+pub(crate) mod drain;
+pub(crate) mod moves;
+pub(crate) mod resize;
+pub(crate) mod retire;
+mod routes;
+pub(crate) mod session;
+mod survey;

@@ -1,0 +1,226 @@
+//! Changes the queues and sets of one topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use minimq_protocol::internal::catalog::entries::{Placement, Placements, ResizeStep, TopicEntry};
+use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+
+use super::moves::{Move, busy, replace_placements};
+use super::session::{Session, not_yet};
+use super::survey::Survey;
+use crate::failure::Failure;
+use crate::queries::remains::summary;
+
+/// How long a set that was just started may take to appear in the catalog.
+const NEW_SET_WAIT: Duration = Duration::from_secs(60);
+
+pub(crate) struct Wanted<'w> {
+    pub(crate) topic: &'w str,
+    pub(crate) queues: Option<i32>,
+    pub(crate) sets: Option<BTreeSet<&'w str>>,
+    pub(crate) is_ordered: bool,
+}
+
+pub(crate) struct Resized {
+    pub(crate) change: Move,
+    /// What keeps the old queues readable.
+    pub(crate) remains: Vec<Remainder>,
+}
+
+pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result<Resized, Failure> {
+    let topic = wanted.topic;
+    for set in wanted.sets.iter().flatten() {
+        let entry = session
+            .until_within(NEW_SET_WAIT.min(session.args.wait), async || {
+                session.set(set)
+            })
+            .await?;
+        if !session.is_active(set) {
+            return Err(Failure::Refused(format!(
+                "set {set} is {}: leave it out, or run `mqadmin broker resume {set}`",
+                entry.state
+            )));
+        }
+    }
+    // Only a running master can tell that a group consumes in order.
+    let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
+    session
+        .wait_until_applied(&known.sets.keys().map(String::as_str).collect(), &[])
+        .await?;
+    let survey = Survey::take(session).await?;
+    let entry = survey
+        .topics
+        .get(topic)
+        .filter(|entry| !entry.sets.is_empty());
+    let entry = entry.ok_or_else(|| {
+        Failure::NotFound(format!(
+            "no topic {topic} that can be resized: `mqadmin topic list` shows the topics"
+        ))
+    })?;
+    let to = target(session, entry, wanted)?;
+    if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
+        && (resize.to != to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
+    {
+        return Err(busy(topic, resize));
+    }
+    let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
+    let pauses = moves_keys && (wanted.is_ordered || survey.is_ordered(topic));
+    run(session, Move::new(session, topic, entry, to, pauses)?).await
+}
+
+pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized, Failure> {
+    let entry = session.get::<TopicEntry>(topic)?.unwrap_or_default();
+    let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused()) else {
+        return Err(Failure::Refused(format!(
+            "no resize has paused topic {topic}, so there is nothing to undo: resize it to the queues that you want"
+        )));
+    };
+    if resize.for_set.is_some() {
+        return Err(busy(topic, resize));
+    }
+    let mut change = Move::new(session, topic, &entry, resize.to.clone(), true)?;
+    change.resize.step = ResizeStep::Aborting;
+    if resize.step == ResizeStep::Closed && !session.cx.dry_run {
+        session
+            .open_unswitched(&|name, current| name == topic && current == resize)
+            .await?;
+        if session
+            .get::<TopicEntry>(topic)?
+            .is_some_and(|now| !now.is_paused() && now.sets == entry.sets)
+        {
+            return Ok(Resized {
+                change,
+                remains: Vec::new(),
+            });
+        }
+    }
+    run(session, change).await
+}
+
+fn target(
+    session: &Session<'_>,
+    entry: &TopicEntry,
+    wanted: &Wanted<'_>,
+) -> Result<Placements, Failure> {
+    let mut to = entry
+        .resize
+        .as_ref()
+        .map_or(&entry.sets, |resize| &resize.to)
+        .clone();
+    if wanted.queues.is_none() && wanted.sets.is_none() {
+        return match entry.resize {
+            Some(_) => Ok(to),
+            None => Err(Failure::Usage(format!(
+                "no resize of {} is under way: give --queues, --sets or both",
+                wanted.topic
+            ))),
+        };
+    }
+    let old = to.clone();
+    let largest = old
+        .values()
+        .copied()
+        .max_by_key(|placement| (placement.write, placement.perm))
+        .unwrap_or(Placement::NONE);
+    let sets = match &wanted.sets {
+        Some(sets) => {
+            to.clear();
+            sets.clone()
+        }
+        None => session.write_queues(&old).into_keys().collect(),
+    };
+    if sets.is_empty() || wanted.queues.unwrap_or(largest.write) == 0 {
+        return Err(Failure::Usage(format!(
+            "topic {} would have no queue that takes messages: give --queues and --sets",
+            wanted.topic
+        )));
+    }
+    for set in sets {
+        let model = old.get(set).filter(|own| own.write > 0).unwrap_or(&largest);
+        let queues = wanted.queues.unwrap_or(model.write);
+        to.insert(
+            set.to_owned(),
+            Placement {
+                read: queues,
+                write: queues,
+                perm: model.perm,
+            },
+        );
+    }
+    Ok(to)
+}
+
+async fn run(session: &Session<'_>, change: Move) -> Result<Resized, Failure> {
+    let mut remains = Vec::new();
+    if !session.cx.dry_run {
+        let undo = format!("topic resize {} --abort", change.topic);
+        remains = take_steps(session, &change)
+            .await
+            .map_err(|failure| session.with_paused_topics(failure, &undo))?;
+    }
+    Ok(Resized { change, remains })
+}
+
+async fn take_steps(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, Failure> {
+    let moves = std::slice::from_ref(change);
+    session.switch(moves).await?;
+    if change.pauses() || change.shrinks() {
+        session.spread_routes(moves).await?;
+    }
+    session.open(moves).await?;
+    if change.shrinks() {
+        shrink(session, change).await
+    } else {
+        Ok(Vec::new())
+    }
+}
+
+/// Takes the old queues away, or returns what is left in them. It waits only for running groups.
+async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, Failure> {
+    let switched = change.switched();
+    let remains = session
+        .until(async || {
+            let mut remains = Vec::new();
+            for (set, placement) in switched.iter() {
+                let kept = change.target().get(set).map_or(0, |kept| kept.read);
+                if kept < placement.read {
+                    let first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
+                    remains.extend(
+                        session
+                            .remains(
+                                set,
+                                &RemainsQuery {
+                                    first_queues,
+                                    only_lag: false,
+                                },
+                            )
+                            .await?,
+                    );
+                }
+            }
+            if !remains.is_empty() && remains.iter().all(|item| item.has_members) {
+                return not_yet(format!(
+                    "sends go to the new queues, but the old ones are not consumed: {}",
+                    summary(&remains)
+                ));
+            }
+            Ok(remains)
+        })
+        .await?;
+    if remains.is_empty() {
+        session
+            .finish_own(&[change], &|change, entry| {
+                replace_placements(entry, change.target());
+                entry.resize = None;
+            })
+            .await?;
+        session
+            .wait_until_applied(
+                &switched.keys().map(String::as_str).collect(),
+                &[&change.topic],
+            )
+            .await?;
+    }
+    Ok(remains)
+}

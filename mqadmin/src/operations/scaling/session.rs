@@ -1,0 +1,321 @@
+//! One run of a command: its view of the catalog, its changes, and its waits.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use minimq_client::internal::CatalogClient;
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::entries::{Placements, SetEntry, SetState, TopicEntry};
+use minimq_protocol::internal::catalog::map::{Read, Reason};
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::catalog;
+use crate::target::only_cluster;
+use crate::{report, when};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The least time between two lines about one wait.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
+const MAX_ATTEMPTS: usize = 100;
+
+#[derive(Args)]
+pub(crate) struct ScalingArgs {
+    /// The cluster; needed only if there are several
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
+    /// Does not wait for this group, which may then get messages out of order; may be repeated
+    #[arg(long)]
+    pub(super) ignore_group: Vec<String>,
+    /// The time in which all producers fetch a new route
+    #[arg(long, default_value = "35s", value_parser = when::duration)]
+    pub(super) route_wait: Duration,
+    /// How long each step waits for a set or a group
+    #[arg(long, default_value = "10m", value_parser = when::duration)]
+    pub(super) wait: Duration,
+}
+
+pub(crate) struct Session<'c> {
+    pub(super) cx: &'c Context,
+    pub(super) args: &'c ScalingArgs,
+    pub(super) cluster: String,
+    /// Marks the resizes that this run drives.
+    pub(super) owner: i64,
+    /// Their topics.
+    pub(super) owned: RefCell<BTreeSet<String>>,
+    /// A set that nothing waits for.
+    pub(super) lost_set: Option<String>,
+    client: CatalogClient,
+    content: RefCell<Content>,
+}
+
+/// Why a wait goes on.
+pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
+    Err(Failure::Refused(why))
+}
+
+impl<'c> Session<'c> {
+    pub(crate) async fn begin(cx: &'c Context, args: &'c ScalingArgs) -> Result<Self, Failure> {
+        let cluster = match &args.cluster {
+            Some(cluster) => cx.places(Some(cluster)).await.map(|_| cluster.clone())?,
+            None => only_cluster(cx).await?,
+        };
+        let session = Self {
+            cx,
+            args,
+            client: catalog::client(cx, &cluster),
+            cluster,
+            owner: RandomState::new().hash_one(()) as i64,
+            owned: RefCell::default(),
+            lost_set: None,
+            content: RefCell::default(),
+        };
+        session.refresh().await?;
+        Ok(session)
+    }
+
+    /// Reads the catalog's changes. Fails if another command has taken over.
+    pub(super) async fn refresh(&self) -> Result<(), Failure> {
+        let known =
+            Some(self.content.borrow().version.clone()).filter(|version| version.revision > 0);
+        let update = self
+            .client
+            .read(&Read {
+                known,
+                ..Read::default()
+            })
+            .await?;
+        if update.version.is_none() {
+            return Err(Failure::Refused(format!(
+                "cluster {} has no catalog: run `mqadmin cluster init`",
+                self.cluster
+            )));
+        }
+        self.content.borrow_mut().update(update);
+        for topic in self.owned.borrow().iter() {
+            if !self.get(topic)?.is_some_and(|entry| self.owns(&entry)) {
+                return Err(taken_over(topic));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn owns(&self, entry: &TopicEntry) -> bool {
+        entry
+            .resize
+            .as_ref()
+            .is_some_and(|resize| resize.owner == self.owner)
+    }
+
+    pub(super) fn get<T: Setting>(&self, name: &str) -> Result<Option<T>, Failure> {
+        Ok(self.content.borrow().get(name)?)
+    }
+
+    pub(super) fn all<T: Setting>(&self) -> Result<BTreeMap<String, T>, Failure> {
+        let content = self.content.borrow();
+        content
+            .of_kind(T::KIND)
+            .map(|entry| Ok((entry.name().to_owned(), entry.decode()?)))
+            .collect()
+    }
+
+    pub(super) fn set(&self, name: &str) -> Result<SetEntry, Failure> {
+        self.get(name)?.ok_or_else(|| {
+            Failure::NotFound(format!(
+                "the catalog has no set {name}: `mqadmin cluster status` shows its sets"
+            ))
+        })
+    }
+
+    pub(super) fn is_active(&self, set: &str) -> bool {
+        self.set(set)
+            .is_ok_and(|entry| entry.state == SetState::Active)
+    }
+
+    /// The write counts that routes show for these placements.
+    pub(super) fn write_queues<'p>(&self, placements: &'p Placements) -> BTreeMap<&'p str, i32> {
+        let counts = placements
+            .iter()
+            .map(|(set, placement)| (set.as_str(), placement.write));
+        counts
+            .filter(|(set, count)| *count > 0 && self.is_active(set))
+            .collect()
+    }
+
+    /// Makes the edits that follow from the current entries, until there are none.
+    pub(super) async fn change(
+        &self,
+        edit: &dyn Fn(&mut Edits) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for _ in 0..MAX_ATTEMPTS {
+            self.refresh().await?;
+            let mut edits = Edits::default();
+            edit(&mut edits)?;
+            let proposals = self.content.borrow().proposals(edits);
+            if proposals.is_empty() {
+                return Ok(());
+            }
+            for proposal in &proposals {
+                match self.client.propose(proposal).await {
+                    Ok(_) => {}
+                    Err(refusal)
+                        if matches!(refusal.reason, Reason::Conflict | Reason::Uncertain) =>
+                    {
+                        break;
+                    }
+                    Err(refusal) => return Err(refusal.into()),
+                }
+            }
+        }
+        Err(Failure::Refused(
+            "other changes of the catalog keep coming first: repeat the command".to_owned(),
+        ))
+    }
+
+    /// Repeats `attempt` until it succeeds, and shows why it does not.
+    pub(super) async fn until<T>(
+        &self,
+        attempt: impl AsyncFnMut() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.until_within(self.args.wait, attempt).await
+    }
+
+    pub(super) async fn until_within<T>(
+        &self,
+        limit: Duration,
+        mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let begun = Instant::now();
+        let mut pause = FIRST_PAUSE;
+        let mut shown = String::new();
+        let mut shown_at = begun;
+        loop {
+            let why = match attempt().await {
+                Err(failure) if !failure.is_denied() && begun.elapsed() < limit => {
+                    failure.describe()
+                }
+                outcome => return outcome,
+            };
+            if why != shown && shown_at.elapsed() >= PROGRESS_PERIOD {
+                report::warn(&format!("waiting: {why}"));
+                (shown, shown_at) = (why, Instant::now());
+            }
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+            self.refresh().await?;
+        }
+    }
+
+    pub(super) async fn wait_for_producers(&self) -> Result<(), Failure> {
+        report::warn(&format!(
+            "waiting {:?} for producers to fetch the new routes",
+            self.args.route_wait
+        ));
+        let begun = Instant::now();
+        while let Some(left) = self.args.route_wait.checked_sub(begun.elapsed()) {
+            tokio::time::sleep(left.min(LONGEST_PAUSE)).await;
+            self.refresh().await?;
+        }
+        Ok(())
+    }
+
+    /// Addresses by the name of their set.
+    pub(super) async fn masters(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let places = self.cx.places(Some(&self.cluster)).await?;
+        Ok(places
+            .into_iter()
+            .filter(|place| place.id == 0)
+            .map(|place| (place.broker, place.addr))
+            .collect())
+    }
+
+    pub(super) async fn master(&self, set: &str) -> Result<String, Failure> {
+        self.masters()
+            .await?
+            .remove(set)
+            .ok_or_else(|| Failure::Unreached(format!("set {set} has no master")))
+    }
+
+    pub(super) fn is_lost(&self, set: &str) -> bool {
+        self.lost_set.as_deref() == Some(set)
+    }
+
+    /// Waits until the masters of these sets obey the entries of these topics, and their own.
+    pub(super) async fn wait_until_applied(
+        &self,
+        sets: &BTreeSet<&str>,
+        topics: &[&str],
+    ) -> Result<(), Failure> {
+        let wanted = self.content.borrow().version.clone();
+        for set in sets.iter().filter(|set| !self.is_lost(set)) {
+            self.until(async || {
+                let report = self
+                    .cx
+                    .admin
+                    .catalog_standing(&self.master(set).await?)
+                    .await?;
+                let has_revision = report.applied.is_some_and(|applied| {
+                    applied.id == wanted.id && applied.revision >= wanted.revision
+                });
+                if !(report.is_master && report.is_caught_up && has_revision) {
+                    let why = report
+                        .trouble
+                        .map(|why| format!(": {why}"))
+                        .unwrap_or_default();
+                    return not_yet(format!("set {set} is behind the catalog{why}"));
+                }
+                let mut keys = topics
+                    .iter()
+                    .map(|topic| Kind::Topic.key(topic))
+                    .chain([Kind::Set.key(set)]);
+                match keys.find_map(|key| report.pending.get_key_value(&key)) {
+                    Some((key, why)) => not_yet(format!("set {set} cannot apply {key}: {why}")),
+                    None => Ok(()),
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remains(
+        &self,
+        set: &str,
+        query: &RemainsQuery,
+    ) -> Result<Vec<Remainder>, Failure> {
+        if self.is_lost(set) {
+            return Ok(Vec::new());
+        }
+        Ok(self
+            .cx
+            .admin
+            .count_remains(&self.master(set).await?, query)
+            .await?)
+    }
+
+    /// Adds to a failure which topics this run leaves paused.
+    pub(super) fn with_paused_topics(&self, failure: Failure, undo: &str) -> Failure {
+        let mut topics = self.all::<TopicEntry>().unwrap_or_default();
+        topics.retain(|_, entry| entry.is_paused() && self.owns(entry));
+        if topics.is_empty() {
+            return failure;
+        }
+        let topics = Vec::from_iter(topics.into_keys()).join(", ");
+        Failure::Refused(format!(
+            "{}. Sends to {topics} stay paused: repeat the command, or undo it with `mqadmin {undo}`",
+            failure.describe()
+        ))
+    }
+}
+
+pub(super) fn taken_over(name: &str) -> Failure {
+    Failure::Refused(format!(
+        "another command has changed {name} meanwhile, so this one stops"
+    ))
+}

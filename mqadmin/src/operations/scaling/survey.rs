@@ -1,0 +1,91 @@
+//! What the catalog does not say about topics: which exist only through first use, and which are consumed in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::TopicFilterType;
+use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
+use minimq_protocol::name;
+
+use super::routes::{OrderConfigs, order_configs};
+use super::session::Session;
+use crate::failure::Failure;
+
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The catalog's topics, and the entries that the others would have.
+    pub(super) topics: BTreeMap<String, TopicEntry>,
+    pub(super) order_configs: OrderConfigs,
+    /// The sets that have a master.
+    pub(super) running: BTreeSet<String>,
+    consumed_in_order: BTreeSet<String>,
+}
+
+impl Survey {
+    /// Waits for all name servers, and for the masters that they list.
+    pub(super) async fn take(session: &Session<'_>) -> Result<Self, Failure> {
+        session
+            .until(async || {
+                let mut survey = Self::default();
+                survey
+                    .order_configs
+                    .extend(order_configs(session).await?.into_values().flatten());
+                for (set, addr) in session.masters().await? {
+                    if session
+                        .set(&set)
+                        .is_ok_and(|entry| entry.state != SetState::Retired)
+                    {
+                        survey.add_set(session, set, &addr).await?;
+                    }
+                }
+                survey.topics.extend(session.all()?);
+                Ok(survey)
+            })
+            .await
+    }
+
+    pub(super) fn is_ordered(&self, topic: &str) -> bool {
+        let message_type = self
+            .topics
+            .get(topic)
+            .and_then(|entry| entry.attributes.get("message.type"));
+        message_type.is_some_and(|name| name == "FIFO")
+            || self.order_configs.contains_key(topic)
+            || self.consumed_in_order.contains(topic)
+    }
+
+    async fn add_set(
+        &mut self,
+        session: &Session<'_>,
+        set: String,
+        addr: &str,
+    ) -> Result<(), Failure> {
+        let admin = &session.cx.admin;
+        let own_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
+        for (name, topic) in admin.full_topics(addr).await?.topic_config_table {
+            let is_of_group =
+                name.starts_with(name::RETRY_PREFIX) || name.starts_with(name::DLQ_PREFIX);
+            if !is_of_group && !name::is_system_topic(&name) && !own_topics.contains(&&name) {
+                let entry = self.topics.entry(name).or_default();
+                entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
+                entry.sys_flag = topic.topic_sys_flag;
+                entry.place(&set, Placement::of(&topic));
+            }
+        }
+        let locks = admin.queue_locks(addr).await?.locks;
+        self.consumed_in_order
+            .extend(locks.into_iter().map(|lock| lock.queue.topic));
+        let mut groups = admin.full_groups(addr).await?.subscription_group_table;
+        groups.retain(|_, group| group.extras.consume_message_orderly == Some(true));
+        if !groups.is_empty() {
+            let offsets = admin.all_consumer_offsets(addr).await?.offset_table;
+            let readers = offsets.keys().filter_map(|key| key.split_once('@'));
+            self.consumed_in_order.extend(
+                readers
+                    .filter(|(_, group)| groups.contains_key(*group))
+                    .map(|(topic, _)| topic.to_owned()),
+            );
+        }
+        self.running.insert(set);
+        Ok(())
+    }
+}

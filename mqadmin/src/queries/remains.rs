@@ -1,0 +1,27 @@
+//! What is left at a broker set.
+
+use minimq_protocol::internal::remains::Remainder;
+
+use crate::text;
+
+/// An error or a line of progress names so many items.
+const MAX_NAMED: usize = 20;
+
+/// One line, such as `lag: 3 of billing in Orders (until 2026-12-24 13:00:00)`.
+pub(crate) fn summary(items: &[Remainder]) -> String {
+    let describe = |item: &Remainder| {
+        let group = item.group.iter().map(|group| format!(" of {group}"));
+        let topic = item.topic.iter().map(|topic| format!(" in {topic}"));
+        let end = item
+            .ends_ms
+            .map(|ms| format!(" (until {})", text::time_or_na(ms)));
+        format!(
+            "{}: {}{}",
+            item.kind,
+            item.count,
+            String::from_iter(group.chain(topic).chain(end))
+        )
+    };
+    let more = (items.len() > MAX_NAMED).then(|| format!("{} more", items.len() - MAX_NAMED));
+    Vec::from_iter(items.iter().take(MAX_NAMED).map(describe).chain(more)).join(", ")
+}

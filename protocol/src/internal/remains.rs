@@ -1,0 +1,68 @@
+//! What would be lost if a broker set, or some of its queues, went away.
+
+use std::collections::BTreeMap;
+
+use crate::body::{body, wire_enum};
+
+body! {
+    /// Body of COUNT_REMAINS (31125).
+    #[derive(Eq)]
+    pub struct RemainsQuery: Standard, large {
+        /// By topic, the lowest queue id that counts. `None`: everything at the set.
+        first_queues: Option<BTreeMap<String, i32>> = "firstQueues";
+        /// Leaves out all but the groups' lag and messages in flight, which are cheap to count.
+        only_lag: bool = "onlyLag";
+    }
+}
+
+wire_enum! {
+    /// Why a message is still needed.
+    #[derive(Default, PartialOrd, Ord)]
+    pub enum RemainsKind {
+        /// A group has not consumed it, or its topic has no group yet.
+        #[default]
+        Lag = "lag",
+        /// It has failed, and waits for another attempt.
+        Retries = "retries",
+        /// It was received, and is not acknowledged.
+        InFlight = "in-flight",
+        /// It waits for a delay level.
+        Delays = "delays",
+        /// It waits for its time.
+        Timers = "timers",
+        /// Its transaction is open.
+        Transactions = "transactions",
+        /// It is a dead letter that nobody has handled, or a transaction that the broker has given up.
+        DeadLetters = "dead-letters",
+        /// Its topic is archived, and its time is not over.
+        Archived = "archived",
+    }
+}
+
+body! {
+    /// The messages of one kind, topic and group.
+    #[derive(Eq)]
+    pub struct Remainder: Standard {
+        /// Their number, which is above 0.
+        count: i64 = "count";
+        /// When the last of them is due, or expires.
+        ends_ms: Option<i64> = "endsMillis";
+        /// The group that needs them.
+        group: Option<String> = "group";
+        /// Whether a connected member of that group reads the topic.
+        has_members: bool = "hasMembers";
+        /// Their kind.
+        kind: RemainsKind = "kind";
+        /// `None`: waiting messages that were counted without being read.
+        topic: Option<String> = "topic";
+    }
+}
+
+body! {
+    /// Answer to COUNT_REMAINS.
+    #[derive(Eq)]
+    pub struct Remains: Standard, large {
+        /// Empty if nothing is left.
+        items: Vec<Remainder> = "items";
+    }
+}

@@ -1,0 +1,124 @@
+//! Resizes without load.
+
+use minimq_protocol::code::request;
+use minimq_testkit::Program;
+
+use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, request_with};
+use crate::catalog::fixture::Setup;
+
+#[test]
+fn old_queues_stay_readable_until_nothing_is_left_in_them() {
+    let cluster = Setup::sets("ab").start_without_catalog();
+    cluster.fails_with(
+        "topic resize Logs --queues 2",
+        REFUSED,
+        "mqadmin cluster init",
+    );
+    cluster.ok("cluster init");
+    cluster.ok("group create billing");
+    // First use gives the topic no entry.
+    cluster.stores("a", "Logs", 0, &[]);
+    cluster.fails_with("topic resize Logs", USAGE, "--queues");
+    cluster.fails_with("topic resize Logs --abort", REFUSED, "nothing to undo");
+    cluster.fails_with("topic resize Lost --queues 2", NOT_FOUND, "no topic Lost");
+    cluster.fails_with(
+        "topic resize Logs --sets broker-x --wait 0s",
+        NOT_FOUND,
+        "no set broker-x",
+    );
+    let grow = "topic resize Logs --queues 4 --sets broker-a,broker-b --route-wait 1h";
+    assert_eq!(
+        cluster.json(&format!("{grow} --ordered --dry-run"))["topics"][0]["withPause"],
+        true
+    );
+    cluster.has_queues("Logs", "a:1/1");
+    assert_eq!(cluster.json(grow)["topics"][0]["withPause"], false);
+    cluster.has_queues("Logs", "a:4/4 b:4/4");
+
+    cluster.stores("a", "Logs", 3, &[]);
+    let timer = cluster.stores(
+        "b",
+        "Logs",
+        0,
+        &["TIMER_DELAY_SEC=3600", "UNIQ_KEY=7F0000010001"],
+    );
+    let shrink = format!("topic resize Logs --queues 2 --sets broker-a {AT_ONCE}");
+    cluster.fails_with(&shrink, INCOMPLETE, "lag: 1 in Logs");
+    cluster.has_queues("Logs", "a:4/2 b:4/0");
+    cluster.commit_billing("a", "Logs", 3, 1);
+    cluster.fails_with(&shrink, INCOMPLETE, "gone: timers: 1 in Logs");
+    let recall = [
+        ("producerGroup", "producers"),
+        ("topic", "Logs"),
+        ("recallHandle", timer.ext.get("recallHandle").unwrap()),
+    ];
+    cluster.does("b", request::RECALL_MESSAGE, &recall);
+    cluster.ok(&format!("topic resize Logs {AT_ONCE}"));
+    cluster.has_queues("Logs", "a:2/2");
+    cluster.ok(&shrink);
+
+    let pauses = |topic: &str| {
+        cluster.json(&format!("topic resize {topic} --queues 3 --dry-run"))["topics"][0]["withPause"]
+            == true
+    };
+    cluster.ok("topic create Locked");
+    assert!(!pauses("Logs") && !pauses("Locked"));
+    cluster.ok("updateSubGroup -c DefaultCluster -g billing -o true");
+    let lock = r#"{"consumerGroup":"other","clientId":"one","mqSet":[{"topic":"Locked","brokerName":"broker-b","queueId":0}]}"#;
+    cluster.call(
+        "b",
+        request_with(request::LOCK_BATCH_MQ, &[]).with_body(lock),
+    );
+    assert!(pauses("Logs") && pauses("Locked"));
+}
+
+#[test]
+fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize() {
+    let mut cluster = Setup::sets("ab").three_name_servers().users().start();
+    cluster.ok("topic create Orders --queues 2 --set order=true -b broker-a");
+    cluster.ok("group create billing");
+    cluster.stores("a", "Orders", 0, &[]);
+    cluster.commit_billing("a", "Orders", 0, 0);
+    let spread = format!(
+        "topic resize Orders --sets broker-a,broker-b -n {}",
+        cluster.addr("n0")
+    );
+    Program::spawn(cluster.command(&spread)).says("stopped groups would hold up the pause");
+    cluster.stores("a", "Orders", 0, &[]);
+
+    let mut first = cluster.switching(&format!("{spread} --ignore-group billing"));
+    assert_eq!(
+        cluster.order_config_at("n2", "Orders"),
+        "broker-a:2;broker-b:2"
+    );
+    cluster.refuses_sends("b", "Orders", "paused");
+    cluster.fails_with("topic resize Orders --queues 8", REFUSED, "another resize");
+    cluster.fails_with("broker drain broker-b", REFUSED, "another resize");
+    cluster.fails_with("updateTopic -b broker-a -t Orders", REFUSED, "resize");
+    assert!(cluster.run("clusterDiagnose").out.contains("paused"));
+
+    let mut second = Program::spawn(cluster.command(&format!("topic resize Orders {AT_ONCE}")));
+    second.says("lag: 2 of billing in Orders");
+    assert_eq!(first.wait().code(), Some(REFUSED));
+    first.says("this one stops");
+    second.kill();
+    cluster.kill("a");
+    cluster.start("a");
+    cluster.refuses_sends("a", "Orders", "paused");
+
+    // An abort needs neither the new set nor the group.
+    cluster.stop("b");
+    cluster.switching("topic resize Orders --abort").kill();
+    cluster.fails_with("topic resize Orders", REFUSED, "being undone");
+    cluster.ok(&format!("topic resize Orders --abort {AT_ONCE}"));
+    assert_eq!(cluster.order_config_at("n2", "Orders"), "broker-a:2");
+    cluster.stores("a", "Orders", 0, &[]);
+    cluster.start("b");
+    cluster.settle();
+    cluster.has_queues("Orders", "a:2/2");
+
+    cluster.commit_billing("a", "Orders", 0, 3);
+    cluster.ok(&format!("topic resize Orders --sets broker-b {AT_ONCE}"));
+    cluster.has_queues("Orders", "b:2/2");
+    cluster.stores("b", "Orders", 0, &[]);
+}
