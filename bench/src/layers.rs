@@ -20,6 +20,7 @@ const ORDER: Order = Order(&[
     "cold",
     "consume",
     "numbered",
+    "ordered",
     "jetstream",
     "suite",
     "ratios",

@@ -42,6 +42,7 @@ mod noise;
 pub mod numbered;
 #[doc(hidden)]
 pub mod options;
+pub mod ordered;
 mod output;
 #[doc(hidden)]
 pub mod pairs;

@@ -29,6 +29,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Catalog(load) => return minimq_bench::catalog::run(&load),
         Mode::Dedup(load) => return minimq_bench::dedup::run(&load),
         Mode::Numbered(load) => return minimq_bench::numbered::run(&load),
+        Mode::Ordered(load) => return minimq_bench::ordered::run(&load),
         Mode::Filter(load) => return filter::run(&load),
         Mode::Replication(load) => return replication::run(&load),
         Mode::Timers(load) => return minimq_bench::timers::run(&load),

@@ -48,6 +48,8 @@ pub enum Mode {
     Dedup(DedupOptions),
     /// Sends numbered messages with the client crate, up to each number in the input, for tests/interop/dedup.sh.
     Numbered(NumberedOptions),
+    /// Sends and consumes ordered messages with the client crate, for tests/interop/scaling.sh.
+    Ordered(OrderedOptions),
     /// Measures a filter server with a broker.
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave has all.
@@ -152,6 +154,15 @@ pub struct NumberedOptions {
     /// Messages that wait for their answers at one time.
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) in_flight: u16,
+}
+
+/// Options of `ordered`.
+#[derive(Debug, Args)]
+pub struct OrderedOptions {
+    /// The name servers.
+    pub(crate) namesrv: String,
+    /// The topic.
+    pub(crate) topic: String,
 }
 
 /// Options of `archive`.

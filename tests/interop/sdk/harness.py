@@ -66,10 +66,10 @@ def equal(seen: object, wanted: object) -> None:
 class Processes:
     """Starts programs in one folder, which is also their home, as the SDKs log there."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, first_port: int = 23000) -> None:
         self.folder = folder
         self.started: list[subprocess.Popen[str]] = []
-        self.ports = iter(random.sample(range(23000, 24000, 20), 50))
+        self.ports = iter(random.sample(range(first_port, first_port + 1000, 20), 50))
 
     def start(self, name: str, *command: str | Path, pipes: bool = False) -> subprocess.Popen[str]:
         with (self.folder / f"{name}.log").open("a") as log:
