@@ -3,7 +3,9 @@
 use minimq_protocol::Command;
 use minimq_protocol::body::{ClusterInfo, TopicConfig};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{DeleteTopicRequest, GetTopicConfigRequest, WITH_ABSENT_SETS};
+use minimq_protocol::header::{
+    DeleteTopicRequest, GetTopicConfigRequest, TROUBLE, WITH_ABSENT_SETS,
+};
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::{
@@ -67,13 +69,18 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// Deletes a topic at all sets, also at those that are down. Any master can be asked.
-    pub async fn delete_topic_at_all_sets(&self, addr: &str, topic: &str) -> Result<()> {
+    /// Deletes a topic at all sets, also at those that are down. Any master can be asked. Returns what it has left undone.
+    pub async fn delete_topic_at_all_sets(
+        &self,
+        addr: &str,
+        topic: &str,
+    ) -> Result<Option<String>> {
         let request = Command::request_with(
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
         )
         .with_ext(MARK_FIELD, "true");
-        self.call_long(addr, request).await.map(drop)
+        let answer = self.call_long(addr, request).await?;
+        Ok(answer.ext.get(TROUBLE).map(str::to_owned))
     }
 }

@@ -183,7 +183,8 @@ pub(crate) async fn delete(
     catalog: &CatalogView,
     topic: &str,
 ) -> Result<Applied, Failure> {
-    cx.admin
+    let trouble = cx
+        .admin
         .delete_topic_at_all_sets(&catalog.proposer, topic)
         .await?;
     let mut applied = confirm(cx, catalog, Subject::Topic(topic)).await;
@@ -197,6 +198,9 @@ pub(crate) async fn delete(
             "topic {topic} still has a route: a set lags, or a client has created it again"
         ));
     }
+    applied
+        .missing
+        .extend(trouble.map(|trouble| format!("{}: {trouble}", catalog.proposer)));
     Ok(applied)
 }
 
