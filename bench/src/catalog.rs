@@ -25,6 +25,8 @@ const CLUSTER: &str = "DefaultCluster";
 const PLAIN_CLUSTER: &str = "PlainCluster";
 const NAME_SERVERS: usize = 3;
 const TOPICS_PER_REQUEST: usize = 1_000;
+/// For the sets that get no load. By default each broker allocates 2 GiB.
+const SMALL_LOG: &str = "mappedFileSizeCommitLog=16777216";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Cluster<'o> {
@@ -102,8 +104,8 @@ impl<'o> Cluster<'o> {
                 format!("set-{number}"),
                 format!("enableControllerMode={elects}"),
             );
-            let brokers =
-                (0..=u8::from(elects)).map(|id| cluster.start_broker(&name, id, &setting));
+            let brokers = (0..=u8::from(elects))
+                .map(|id| cluster.start_broker(&name, id, &[&setting, SMALL_LOG]));
             let brokers = brokers.collect::<anyhow::Result<_>>()?;
             cluster.sets.push(Set { name, brokers });
         }
@@ -135,15 +137,18 @@ impl<'o> Cluster<'o> {
         .join(";")
     }
 
-    fn start_broker(&self, set: &str, id: u8, setting: &str) -> anyhow::Result<Server> {
+    fn start_broker(&self, set: &str, id: u8, more: &[&str]) -> anyhow::Result<Server> {
         let folder = Folder(self.options.folder.join(format!("{set}-{id}")));
-        let settings = [
-            setting,
+        let settings: [&str; 3] = [
             &format!("brokerName={set}"),
             &format!("brokerId={id}"),
             &format!("namesrvAddr={}", self.name_server_list()),
         ];
-        Server::broker(&self.options.programs.join("mqbroker"), folder, &settings)
+        Server::broker(
+            &self.options.programs.join("mqbroker"),
+            folder,
+            &[&settings, more].concat(),
+        )
     }
 
     /// The first answer that is a success.
@@ -249,7 +254,7 @@ impl<'o> Cluster<'o> {
 
     fn measure_new_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
         let begun = Instant::now();
-        let broker = self.start_broker(name, 0, &format!("brokerClusterName={cluster}"))?;
+        let broker = self.start_broker(name, 0, &[&format!("brokerClusterName={cluster}")])?;
         let wanted = if cluster == CLUSTER {
             Standing::Member
         } else {
