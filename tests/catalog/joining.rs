@@ -122,6 +122,24 @@ fn init_refuses_name_servers_that_cannot_keep_the_catalog() {
     }
 }
 
+#[test]
+fn init_names_what_a_set_cannot_apply() {
+    let cluster = Setup::sets("ab").start_without_catalog();
+    cluster.ok("topic create Orders");
+    cluster.ok("broker alter broker-b --set fileReservedTime=1000");
+    cluster.ok("topic alter Orders -b broker-b --set reserve.time=500");
+    assert_says(
+        &cluster.fails("cluster init --prefer broker-b", 4),
+        &["topic/Orders is pending at broker-a"],
+    );
+    assert_says(&cluster.ok("cluster status"), &["topic/Orders is pending"]);
+    assert_says(
+        &cluster.fails("topic alter Orders -b broker-b --set reserve.time=600", 4),
+        &["broker-a serves without it"],
+    );
+    cluster.ok("topic create Other");
+}
+
 /// A run of `cluster init` whose last request to the name server is held on its way.
 struct HeldInit {
     tool: Program,
@@ -195,14 +213,9 @@ fn changes_during_init_reach_the_catalog() {
     assert!(!has_user(&cluster, "broker-a", "alice"));
 }
 
-/// Brokers soon register at a name server that has started again.
-fn quickly_registering(sets: &'static str) -> Setup {
-    Setup::sets(sets).keys(["registerNameServerPeriod=10000"])
-}
-
 #[test]
 fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
-    let mut cluster = Setup::sets("ab").users().start();
+    let mut cluster = Setup::sets("ab").three_name_servers().users().start();
     cluster.ok("topic create Orders --set send.rate=100");
     cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
     send_one(&cluster, "Orders", "broker-a");
@@ -212,9 +225,14 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     cluster.ok("deleteUser -c DefaultCluster -u alice");
     send_one(&cluster, "Late", "broker-b");
     cluster.stop("b");
-    cluster.stop("n0");
-    cluster.wipe("n0");
-    cluster.start("n0");
+    let name_servers = ["n0", "n1", "n2"];
+    for name in name_servers {
+        cluster.kill(name);
+        cluster.wipe(name);
+    }
+    for name in name_servers {
+        cluster.start(name);
+    }
     cluster.start("a");
 
     assert_says(&cluster.fails("cluster init", 3), &["--without broker-b"]);
@@ -250,7 +268,7 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
 
 #[test]
 fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
-    let mut cluster = quickly_registering("ab").users().start();
+    let mut cluster = Setup::sets("ab").users().start();
     cluster.ok("topic create Orders");
     cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
     send_one(&cluster, "Orders", "broker-a");

@@ -6,4 +6,6 @@ mod filters;
 pub(crate) mod fixture;
 mod joining;
 mod probes;
+mod returning;
+mod scaling;
 mod users;

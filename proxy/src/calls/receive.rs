@@ -1,5 +1,6 @@
 //! ReceiveMessage. The proxy asks brokers in short polls, so that it soon notices a new master, or a client that has gone.
 
+use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::calls::settle::{Backoff, RENEWED, Receipt};
 use crate::sessions::member::USUAL_FRAME_LIMIT;
 use crate::upstream::routes::Broker;
 use crate::wire::memory::Pending;
-use crate::wire::message;
+use crate::wire::message::{self, HostText};
 use crate::wire::responses::{Frames, append};
 use crate::wire::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
@@ -35,6 +36,10 @@ const RENEWED_MS: i64 = 30_000;
 const SHORTEST_INVISIBLE_MS: i64 = 1_000;
 /// Messages are passed to HTTP/2 in parts of about this size.
 const PART_BYTES: usize = 64 << 10;
+/// Roughly how much longer a message is than its record.
+const MESSAGE_GROWTH: usize = 128;
+/// A usual receipt handle is shorter.
+const HANDLE_CAPACITY: usize = 96;
 /// A response takes no further message when it has this size. Only unpacked bodies reach it.
 const FULL_RESPONSE: usize = 16 << 20;
 /// A heartbeat lists all subscriptions. Beyond so many, a new one waits for the client's next heartbeat.
@@ -110,7 +115,7 @@ pub(crate) async fn receive(
                 }
                 part.map(Ok)
             });
-            Ok(stream::iter(frames).boxed())
+            Ok(Frames::Stream(stream::iter(frames).boxed()))
         }
         None => Err(no_message()),
     }
@@ -438,7 +443,13 @@ impl ReceivedBatch {
     fn encode(&mut self) -> Vec<Bytes> {
         let call = &self.receive.call;
         let mut parts = Vec::new();
-        let mut part = Vec::new();
+        let stored: usize = self
+            .records
+            .iter()
+            .map(|record| record.size() + MESSAGE_GROWTH)
+            .sum();
+        let mut part = Vec::with_capacity(stored.min(PART_BYTES));
+        let mut host_text = HostText::default();
         let mut len = 0;
         let mut is_full = false;
         let status = ReceiveMessageResponse {
@@ -449,7 +460,7 @@ impl ReceivedBatch {
         for record in std::mem::take(&mut self.records) {
             if is_full {
                 self.give_back(place_of(&record));
-            } else if let Some(message) = self.convert(&record) {
+            } else if let Some(message) = self.convert(&record, &mut host_text) {
                 // A client that refuses a message drops the whole response, so one that it may refuse goes alone.
                 let is_oversized = message.encoded_len() > USUAL_FRAME_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
@@ -488,8 +499,12 @@ impl ReceivedBatch {
     }
 
     /// `None` if the client cannot get the message, which then becomes a dead letter.
-    fn convert(&self, record: &MessageView) -> Option<ReceiveMessageResponse> {
-        let mut message = message::from_record(record, &self.receive.resource)
+    fn convert(
+        &self,
+        record: &MessageView,
+        host_text: &mut HostText,
+    ) -> Option<ReceiveMessageResponse> {
+        let mut message = message::from_record(record, &self.receive.resource, host_text)
             .inspect_err(|error| {
                 self.reject(
                     record,
@@ -498,11 +513,13 @@ impl ReceivedBatch {
             })
             .ok()?;
         let system = message.system_properties.get_or_insert_default();
-        system.receipt_handle = Some(format!(
-            "{}{}",
-            self.receipt(place_of(record)).handle,
-            if self.receive.renews { RENEWED } else { "" }
-        ));
+        let handle = system
+            .receipt_handle
+            .insert(String::with_capacity(HANDLE_CAPACITY));
+        let _ = write!(handle, "{}", self.receipt(place_of(record)).handle);
+        if self.receive.renews {
+            handle.push_str(RENEWED);
+        }
         system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
         let response = ReceiveMessageResponse {
             message: Some(message),

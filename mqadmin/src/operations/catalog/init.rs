@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use minimq_common::acl::internal::CatalogUsers;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::join::{Candidate, values_of};
+use super::join::{Candidate, unchecked_broker, values_of};
 use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
 use crate::context::{Context, places};
 use crate::failure::Failure;
-use crate::queries::catalog::{client, read_if_any};
+use crate::queries::catalog::{client, read_if_any, set_statuses};
 use crate::queries::replication::absent_members;
 
 const FIRST_REVISION: i64 = 1;
@@ -91,6 +92,16 @@ impl Init<'_> {
         });
         for (set, outcome) in survey.sets.iter().zip(admitted.await) {
             done.record(set.name(), outcome);
+        }
+        for set in set_statuses(cx, self.cluster)
+            .await?
+            .iter()
+            .filter(|set| done.joined.contains(&set.name))
+        {
+            let pending = set.report.iter().flat_map(|report| &report.pending);
+            done.missing.extend(
+                pending.map(|(key, reason)| format!("{key} is pending at {}: {reason}", set.name)),
+            );
         }
         Ok(done)
     }
@@ -190,9 +201,7 @@ impl Init<'_> {
             .await
             .unwrap_or_default()
         {
-            cx.reach.warn(format!(
-                "{member} was not reached. It must run mini-MQ 0.1.4 or later when it returns"
-            ));
+            cx.reach.warn(unchecked_broker(&member));
         }
     }
 
@@ -314,19 +323,12 @@ impl Survey {
         })
     }
 
-    /// What the name servers have left, if that is newer than this version.
-    fn catalog_after(&self, version: Option<&Version>) -> Option<Values> {
-        let catalog = self
-            .catalog
-            .as_ref()
-            .filter(|catalog| catalog.version.revision > revision_of(version))?;
-        Some(values_of(catalog.entries.values()))
-    }
-
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
-        let (source, mut values) = match self.catalog_after(newest.applied()) {
-            Some(values) => ("the name servers", values),
-            None => (newest.name(), values_of(&newest.settings.copy)),
+        let (source, mut values) = match &self.catalog {
+            Some(left) if left.version.revision > revision_of(newest.applied()) => {
+                ("the name servers", values_of(left.entries.values()))
+            }
+            _ => (newest.name(), values_of(&newest.settings.copy)),
         };
         // Nobody can tell any more which messages a mark was meant for.
         values.retain(|key, _| {
@@ -358,14 +360,22 @@ impl Survey {
         let newest = with_users
             .max_by_key(|set| revision_of(set.settings.users_version.as_ref()))
             .map(|set| &set.settings);
-        let values =
-            self.catalog_after(newest.and_then(|settings| settings.users_version.as_ref()));
-        let mut values = values
-            .or_else(|| Some(newest?.own.clone()))
-            .unwrap_or_default();
-        values.retain(|key, _| matches!(Kind::split(key), Some((Kind::User, _))));
+        let of_set = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
+        let mut values = match &self.catalog {
+            Some(left) if CatalogUsers::last_change(left) > Some(of_set) => {
+                values_of(left.entries.values())
+            }
+            _ => newest
+                .map(|settings| settings.own.clone())
+                .unwrap_or_default(),
+        };
+        values.retain(|key, _| is_user(key));
         values
     }
+}
+
+fn is_user(key: &str) -> bool {
+    matches!(Kind::split(key), Some((Kind::User, _)))
 }
 
 fn revision_of(version: Option<&Version>) -> i64 {
@@ -383,15 +393,18 @@ fn note_outdated(merge: &mut Merge, set: &Candidate) {
         .settings
         .own
         .keys()
-        .filter(|key| matches!(Kind::split(key), Some((Kind::User, _))));
-    for key in set
-        .settings
-        .copy
-        .iter()
-        .map(|entry| &entry.key)
-        .chain(users)
-    {
+        .chain(entries.keys())
+        .filter(|key| is_user(key));
+    let copied = set.settings.copy.iter().map(|entry| &entry.key);
+    for key in BTreeSet::from_iter(copied.chain(users)) {
         let Some(own) = Variant::at(set.source(), key) else {
+            if is_user(key) {
+                merge.note(
+                    key,
+                    format!("not at {}", set.name()),
+                    Some("the set gets it"),
+                );
+            }
             continue;
         };
         match Variant::at(catalog, key).map(|shared| shared.compare(&own)) {
