@@ -10,6 +10,7 @@ use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::Program;
 use minimq_testkit::ports;
 use minimq_testkit::{Keys, name_server, name_server_with_silence};
+use rustix::process::Signal;
 
 use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};
 use super::work::{Work, send_request};
@@ -266,4 +267,22 @@ async fn consumers_of_an_elected_async_master_see_only_what_the_slaves_have() {
         wire.pull(0, 1).code,
         minimq_protocol::code::response::PULL_NOT_FOUND
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "it waits for two whole leases; .ci/run runs it"]
+async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_servers, addresses) = name_servers(folder.path());
+    let settings = ["haSendHeartbeatInterval=100"];
+    let [mut master, slave] =
+        [0, 1].map(|id| Program::start(member_command(folder.path(), id, &addresses, &settings)));
+    let client = Client::connect(&addresses).await.unwrap();
+    in_sync(&client, &addresses, 2).await;
+    master.signal(Signal::STOP);
+    slave.says("was elected master");
+    let elected = Instant::now();
+    slave.says("is master now");
+    // About 1 s is left. A lease that was renewed until the election would take 6 s.
+    assert!(elected.elapsed() < Duration::from_millis(5_500));
 }

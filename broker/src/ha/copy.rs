@@ -190,6 +190,8 @@ pub(super) struct LogCopy<'b> {
     /// Received bytes after the end of the slave's log that do not form a whole record yet.
     partial: BytesMut,
     last_received: Instant,
+    /// Nothing has arrived since the last acknowledgement.
+    has_answered: bool,
     /// Heartbeats since the master last sent a part of its log.
     heartbeats: usize,
     /// The end that the last acknowledgement named, and when it was sent.
@@ -231,6 +233,7 @@ impl<'b> LogCopy<'b> {
             at: start.from,
             partial: BytesMut::from(start.first_bytes()),
             last_received: now,
+            has_answered: false,
             heartbeats: 0,
             last_ack: (start.from, now),
             last_progress: (start.own.end, now),
@@ -346,6 +349,7 @@ impl<'b> LogCopy<'b> {
                     let progress = &self.ha.master.progress;
                     progress.received(read, self.ha.clock.now_ms());
                     self.last_received = Instant::now();
+                    self.has_answered = false;
                     return Ok(());
                 }
                 Err(_) if self.last_received.elapsed() >= limit => {
@@ -357,7 +361,10 @@ impl<'b> LogCopy<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
-        self.ha.role.grant_lease();
+        // The master counts its lease from the frame that is answered, so a repeat would only delay the successor of a silent one.
+        if !std::mem::replace(&mut self.has_answered, true) {
+            self.ha.role.grant_lease();
+        }
         let wants_to_delete = self.ha.log.wants_to_delete().unwrap_or(0);
         self.protocol
             .acknowledge(stream, end, wants_to_delete)
