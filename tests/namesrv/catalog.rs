@@ -460,14 +460,9 @@ async fn only_signed_admins_reach_a_catalog_and_no_value_is_logged() {
     });
     assert!(!logs().contains(PASSWORD));
 
-    let [first, second] = servers.map(NameServer::stop);
+    let [first, _] = servers.map(NameServer::stop);
     assert_eq!(
         log_file(&first, 0).metadata().unwrap().permissions().mode() & 0o077,
         0
-    );
-    let _open = [start(first, 0, false), start(second, 1, false)];
-    assert_eq!(
-        entry(&operator, "user").await.unwrap_err().reason,
-        Reason::Unprotected
     );
 }

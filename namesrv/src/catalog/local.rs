@@ -13,7 +13,7 @@ use super::state::{CatalogCommand, Catalogs};
 #[derive(Debug)]
 pub struct LocalCatalogs {
     catalogs: watch::Sender<Catalogs>,
-    server: CatalogServer,
+    pub(super) server: CatalogServer,
 }
 
 impl Default for LocalCatalogs {

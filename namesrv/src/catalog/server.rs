@@ -122,8 +122,14 @@ impl CatalogServer {
         Ok(body.into())
     }
 
-    fn check_protection(&self, header: &CatalogHeader<'_>) -> Result<(), Refusal> {
-        if header.needs_access_control && !self.checks_access {
+    /// A name server without access control does not start with a protected catalog, but may get one from the others.
+    fn check_protection(
+        &self,
+        log: &impl CommandLog,
+        header: &CatalogHeader<'_>,
+    ) -> Result<(), Refusal> {
+        let is_needed = header.needs_access_control || log.catalogs().borrow().needs_access_control;
+        if is_needed && !self.checks_access {
             let remark = "the brokers check access, but the leading name server does not, and a catalog holds passwords; set aclEnable=true at all name servers";
             return Err(Refusal::new(Reason::Unprotected, remark));
         }
@@ -153,7 +159,7 @@ impl CatalogServer {
         hold(log.catalogs(), read.wait_ms, has_news).await;
         let body = self.updates.encode(log.catalogs(), cluster, &read).await?;
         if exists() {
-            self.check_protection(header)?;
+            self.check_protection(log, header)?;
         }
         Ok(body)
     }
@@ -198,7 +204,7 @@ impl CatalogServer {
             .await
             .map_err(|_| busy())?;
         log.catch_up().await?;
-        self.check_protection(header)?;
+        self.check_protection(log, header)?;
         let Accepted { command, version } = match request.code {
             request::CHANGE_CATALOG => {
                 self.check_proposal(log, header.cluster, &decode(request)?)?
@@ -211,7 +217,8 @@ impl CatalogServer {
                 rules::check_staging(&log.catalogs().borrow(), header.cluster, &staging)?
             }
         };
-        if let Some(command) = command {
+        if let Some(mut command) = command {
+            command.needs_access_control = header.needs_access_control;
             let publishes = command.published_cluster().is_some();
             log.append(command).await?;
             if publishes {

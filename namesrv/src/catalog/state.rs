@@ -23,6 +23,9 @@ pub(crate) struct Catalogs {
     by_cluster: BTreeMap<String, Arc<Catalog>>,
     /// One for all clusters, so that interrupted attempts do not add up.
     draft: Option<Draft>,
+    /// Some command has needed it. This never ends, because a name server cannot tell which values are secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) needs_access_control: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +72,9 @@ pub(crate) struct CatalogCommand {
     sequence: u64,
     cluster: String,
     change: Change,
+    /// The brokers of the cluster check access, so the name servers must too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) needs_access_control: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,6 +145,7 @@ impl Catalogs {
             sequence: self.sequence,
             cluster: cluster.to_owned(),
             change,
+            needs_access_control: false,
         }
     }
 
@@ -147,6 +154,7 @@ impl Catalogs {
             sequence,
             cluster,
             change,
+            needs_access_control,
         } = command;
         if sequence != self.sequence {
             return Err(Overtaken);
@@ -176,6 +184,7 @@ impl Catalogs {
                 self.by_cluster.insert(cluster, draft.catalog);
             }
         }
+        self.needs_access_control |= needs_access_control;
         self.sequence += 1;
         Ok(())
     }

@@ -365,3 +365,30 @@ async fn malformed_and_too_many_requests_are_refused() {
             .all(|update| update.unwrap().entries.len() == 1)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_access_control_keeps_a_protected_catalog_closed() {
+    let log = Arc::new(LocalCatalogs::default());
+    let client = CatalogClient::new(log.clone(), "C").needs_access_control(true);
+    let draft = client
+        .stage(version("id", 1), None, filler(1))
+        .await
+        .unwrap();
+    client.publish(draft).await.unwrap();
+    let snapshot = serde_json::to_string(&*log.catalogs().borrow()).unwrap();
+
+    let mut open = LocalCatalogs::default();
+    open.server.checks_access = false;
+    open.catalogs()
+        .send_replace(serde_json::from_str(&snapshot).unwrap());
+    let stranger = CatalogClient::new(Arc::new(open), "C");
+    for refusal in [
+        stranger.read(&Read::default()).await.unwrap_err(),
+        stranger
+            .propose(&edit("key", ABSENT, Some("value")))
+            .await
+            .unwrap_err(),
+    ] {
+        assert_eq!(refusal.reason, Reason::Unprotected);
+    }
+}

@@ -100,6 +100,15 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
+    /// Whether anything in it is about the catalog of brokers that check access.
+    pub(super) fn needs_access_control(&self) -> bool {
+        let mut commands = self.entries.values().filter_map(catalog_command);
+        self.snapshot
+            .as_ref()
+            .is_some_and(|(_, agreed)| agreed.catalogs.needs_access_control)
+            || commands.any(|command| command.needs_access_control)
+    }
+
     /// Whether anything in it is about a catalog.
     pub(super) fn has_catalog(&self) -> bool {
         self.snapshot

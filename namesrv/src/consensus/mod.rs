@@ -128,7 +128,14 @@ impl Consensus {
                 source,
             },
         })?;
-        let log = Arc::new(Log::open(Box::new(real), path, id.0)?);
+        let log = Arc::new(Log::open(Box::new(real), path.clone(), id.0)?);
+        if !checks_access && log.read(log::Content::needs_access_control) {
+            let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
+                          earlier settings. To do without access control, switch it off at the brokers, remove this folder \
+                          at every name server, and rebuild the catalog with `mqadmin cluster init`";
+            let source = std::io::Error::new(std::io::ErrorKind::PermissionDenied, remark);
+            return Err(LogError::Io { path, source });
+        }
         let own = log.read(|content| content.owner.clone());
         let peers = Arc::new(peers);
         Ok(Arc::new(Self {
