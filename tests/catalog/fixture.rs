@@ -258,6 +258,13 @@ impl TestCluster {
         server.program.insert(Program::spawn(command))
     }
 
+    /// The log of a server that must not start.
+    pub(crate) fn refused_start(&mut self, name: &str) -> String {
+        assert!(!self.spawn(name).wait().success());
+        self.server(name).is_running = false;
+        self.program(name).log()
+    }
+
     /// Returns when the server listens, and the running name servers know it.
     pub(crate) fn start(&mut self, name: &str) {
         self.spawn(name).ready();

@@ -194,6 +194,56 @@ fn a_promoted_slave_refuses_a_user_whose_deletion_it_has_missed() {
 }
 
 #[test]
+fn a_slave_without_a_master_refuses_deleted_users() {
+    let mut cluster = Setup::sets("ab").users().keys([WAITS_FOR_EVER]).start();
+    let slave = cluster.define_broker("b", 1);
+    cluster.start(&slave);
+    populate(&cluster);
+    WAIT.until("the slave has the users", || admits(&cluster, "b1", APP));
+    cluster.stop("b");
+    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, APP));
+    WAIT.until("the user is refused", || !admits(&cluster, "b1", APP));
+
+    cluster.stop("b1");
+    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, LEAVER));
+    cluster.start("b1");
+    WAIT.until("the user is gone", || {
+        !users_file(&cluster, "b1").contains(LEAVER.name)
+    });
+    let elect = Command::request(request::ELECT_MASTER).with_ext("force", "true");
+    assert_eq!(
+        cluster.call_as(LEAVER, "b1", elect).code,
+        response::NO_PERMISSION
+    );
+    cluster.ok("electMaster -b broker-b --force");
+    succeeds(&cluster, "b1", send(1));
+}
+
+#[test]
+fn access_control_ends_only_with_a_rebuilt_catalog() {
+    let mut cluster = Setup::sets("a").users().start();
+    populate(&cluster);
+    cluster.stop("a");
+    cluster.stop("n0");
+    cluster.set_keys("n0", ["aclEnable=false"]);
+    assert!(
+        cluster
+            .refused_start("n0")
+            .contains("access control is off: set aclEnable=true")
+    );
+
+    cluster.wipe("n0");
+    cluster.start("n0");
+    cluster.set_keys(
+        "a",
+        ["authenticationEnabled=false", "authorizationEnabled=false"],
+    );
+    cluster.start("a");
+    cluster.ok("cluster init");
+    assert_no_password_in(&cluster.folder("n0"));
+}
+
+#[test]
 fn a_slave_keeps_newer_users_than_its_master_until_that_has_caught_up() {
     let mut cluster = Setup::sets("a").slaves(1).users().start();
     populate(&cluster);

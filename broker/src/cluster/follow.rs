@@ -56,6 +56,7 @@ impl Cluster {
                     self.follow(),
                     self.limit_wait(term),
                     self.keep_users(),
+                    self.keep_users_without_master(),
                     self.keep_modules()
                 )
             };

@@ -7,7 +7,7 @@ use minimq_common::acl::internal::{CatalogUsers, UserError, Users};
 use minimq_protocol::internal::catalog::accounts::Signers;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::map::Version;
+use minimq_protocol::internal::catalog::map::{Read, Version};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::{Refusal, may_block};
@@ -15,7 +15,7 @@ use crate::ha::SetUsers;
 
 use super::Cluster;
 
-/// How often a master looks for edits of its file, and for slaves with other accounts.
+/// How often a master looks for edits of its file, and for slaves with other accounts. A slave without a master asks as often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Cluster {
@@ -142,6 +142,41 @@ impl Cluster {
                 None => _ = rounds.changed().await,
             }
         }
+    }
+
+    /// A slave serves reads while its master is away, so it then takes the users from the name servers. Returns at a master.
+    pub(super) async fn keep_users_without_master(&self) {
+        let Some(own) = &self.replication.users else {
+            return;
+        };
+        let mut catalog = Content::default();
+        while self.config.get().is_slave() {
+            let is_alone =
+                !self.log.catch_up.is_current() || self.replication.master.why_no_copy().is_some();
+            if !is_alone || self.users_version().is_none() {
+                catalog = Content::default();
+            } else if let Err(why) = self.fetch_users(own, &mut catalog).await {
+                // Its health already names the missing master, and a file that cannot be written.
+                tracing::debug!("this slave has not got the catalog's users: {why}");
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn fetch_users(&self, own: &SetUsers, catalog: &mut Content) -> Result<(), String> {
+        let read = Read {
+            known: (catalog.version.revision > 0).then(|| catalog.version.clone()),
+            ..Read::default()
+        };
+        let answer = self.name_servers.read(&read).await;
+        // Name servers may come back with an older catalog, which its changes alone do not show.
+        let answer = answer.inspect_err(|_| *catalog = Content::default());
+        catalog.update(answer.map_err(|refusal| refusal.remark)?);
+        let revision = own.in_force().revision_in(&catalog.version.id);
+        if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
+            may_block(|| own.take_from(catalog))?;
+        }
+        Ok(())
     }
 
     /// Catching up undoes all other edits of the file. Without a leader they stay, so that an operator can withdraw a right.

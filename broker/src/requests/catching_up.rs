@@ -19,10 +19,12 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
         | request::GET_SET_SETTINGS
         | request::GET_BROKER_RUNTIME_INFO
         | request::GET_BROKER_HA_STATUS
-        | request::REGISTER_FILTER_SERVER
+        | request::REGISTER_FILTER_SERVER => true,
+        request::READ_LOG
+        | request::GET_FILTER_MODULE
+        | request::GET_BROKER_CONFIG
         | request::ELECT_MASTER
-        | request::HAND_OVER => true,
-        request::READ_LOG | request::GET_FILTER_MODULE | request::GET_BROKER_CONFIG => {
+        | request::HAND_OVER => {
             let own = broker.account.as_ref().map(|account| account.access_key());
             broker.access.is_none() || command.ext.get(ACCESS_KEY) == own
         }
@@ -34,7 +36,8 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 pub(super) fn admits(broker: &Broker, peer: IpAddr, command: &Command) -> bool {
     match broker.log.catch_up.state().phase {
         Phase::Current | Phase::Stale => true,
-        Phase::Waiting => false,
+        // A set may need another master before it can catch up. The wait has given it time to get the catalog's users.
+        Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
             !produces_or_consumes(command.code)
                 && access::check(broker, peer, command).is_ok_and(|rights| rights.is_admin())
