@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::fixture::{Account, BROKERS, OPERATOR};
 use crate::broker_process::Wire;
-use crate::mqadmin::support::{Lab, WAIT, finish, runtime, tool};
+use crate::mqadmin::support::{Lab, WAIT, finish, register_ghost, runtime, tool};
 
 fn in_folder(folder: &Path) -> ClusterBuilder {
     Cluster::builder()
@@ -190,6 +190,10 @@ fn with_users_only_super_users_reach_the_catalog() {
     WAIT.until("the end of the user's rights", || {
         is_denied_the_catalog(&lab, OPERATOR)
     });
+    drop(lab);
+
+    let open = in_folder(folder.path()).name_servers(3);
+    assert!(refusal(open).contains("access control is off"));
 }
 
 #[test]
@@ -213,4 +217,14 @@ fn with_accounts_the_brokers_must_sign_as_an_admin() {
     let lab = start(signing_as(BROKERS));
     ok_as(&lab, BROKERS, "topic create Orders");
     assert!(is_denied_the_catalog(&lab, OPERATOR));
+}
+
+#[test]
+fn diagnosis_names_a_broker_that_is_too_old_for_the_catalog() {
+    let folder = tempfile::tempdir().unwrap();
+    let lab = start(in_folder(folder.path()).catalog());
+    // Like an old broker, a name server does not know the request for a set's standing.
+    register_ghost(&lab, "old", lab.name_server());
+    let run = lab.line("clusterDiagnose");
+    assert!(run.out.contains("old cannot follow a catalog"), "{run:?}");
 }

@@ -336,7 +336,10 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
     cluster.fails("cluster join broker-b --prefer broker-a", 1);
     assert_says(
         &cluster.ok("cluster join broker-b --prefer catalog --dry-run"),
-        &["would join"],
+        &[
+            "would join",
+            "topic Orders: broker-b may have messages from before its deletion",
+        ],
     );
     assert_eq!(
         cluster.json("cluster status")["sets"][1]["standing"],

@@ -96,7 +96,7 @@ async fn brokers_that_create_nothing_are_obeyed() {
     is(
         &sdk.route("T").await.status,
         TOPIC_NOT_FOUND,
-        "mqadmin updateTopic -t T",
+        "Otherwise create it with `mqadmin updateTopic -t T",
     );
     is(
         &sdk.try_send(&[message("T", "x")]).await.status,

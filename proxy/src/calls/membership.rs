@@ -197,7 +197,8 @@ impl Call {
                 .map(|name| format!(" of cluster {name} (rocketMQClusterName)"))
                 .unwrap_or_default();
             format!(
-                "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
+                "if it was created, start its broker sets (see `mqadmin cluster status`). Otherwise \
+                 create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
             )
         };
         if is_of_group || masters.is_empty() {

@@ -168,6 +168,13 @@ impl Candidate {
             }
         } else {
             merge.add(self.source(), prefer)?;
+            for mark in content.of_kind(Kind::Mark) {
+                let topic = Kind::Topic.key(mark.name());
+                if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(mark) {
+                    let detail = format!("{name} may have messages from before its deletion");
+                    merge.note(&topic, detail, Some("consumers get them"));
+                }
+            }
         }
         merge.refuse_conflicts(&format!("--prefer {CATALOG} or --prefer {name}"))?;
         Ok(merge)

@@ -1,6 +1,7 @@
 //! Examines a cluster's catalog. What keeps a broker from following it is part of that broker's health.
 
 use minimq_client::internal::catalog_client;
+use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
@@ -18,6 +19,7 @@ const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
 const LAG_TIMEOUT_MS: i64 = 5_000;
 
 pub(super) async fn examine(cx: &Context, catalog: &CatalogView, found: &mut Vec<Finding>) {
+    too_old_sets(cx, catalog, found).await;
     if let Err(failure) = examine_at_leader(cx, catalog, found).await {
         let (severity, kind, remedy) = if failure.is_denied() {
             (
@@ -39,6 +41,26 @@ pub(super) async fn examine(cx: &Context, catalog: &CatalogView, found: &mut Vec
             failure.describe(),
             remedy,
         ));
+    }
+}
+
+/// Such a broker takes itself for healthy.
+async fn too_old_sets(cx: &Context, catalog: &CatalogView, found: &mut Vec<Finding>) {
+    for (name, set) in &catalog.sets {
+        if let Some(master) = set.master().filter(|_| set.state.is_none())
+            && let Err(error) = cx.admin.catalog_standing(master).await
+            && error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
+        {
+            found.push(finding(
+                Severity::Error,
+                "set outside the catalog",
+                format!("the release of {name} cannot follow a catalog"),
+                "it serves with its own settings, so it may admit deleted users",
+                format!(
+                    "upgrade it to mini-MQ 0.1.4 or later, and run `mqadmin cluster join {name}`"
+                ),
+            ));
+        }
     }
 }
 
