@@ -28,7 +28,7 @@ impl Answer {
     }
 
     pub(super) fn outcome(&self) -> Outcome {
-        use RefusalKind::{DiskFull, NotMaster, ReadingLog, TooFewInSync};
+        use RefusalKind::{DiskFull, NotMaster, ReadingLog, StaleRoute, TooFewInSync};
         let Some(answer) = &self.0 else {
             return Outcome::Unknown;
         };
@@ -41,7 +41,9 @@ impl Answer {
                 Outcome::Unknown
             }
             (response::TOPIC_NOT_EXIST | response::ILLEGAL_OPERATION, _)
-            | (_, Some(DiskFull | NotMaster | ReadingLog | TooFewInSync)) => Outcome::Refused,
+            | (_, Some(DiskFull | NotMaster | ReadingLog | StaleRoute | TooFewInSync)) => {
+                Outcome::Refused
+            }
             _ => Outcome::Unknown,
         }
     }
@@ -98,11 +100,15 @@ impl Client {
     /// Another client of the same broker, on a connection that nobody else uses. The caller closes it.
     pub(super) async fn on_own_connection(&mut self) -> Option<Self> {
         let number = self.rng.u64(SHARED_CONNECTIONS..);
-        let connection = open(&self.pool, self.scenario.first_node + self.host, number).await?;
+        let connection = open(&self.pool, self.node(), number).await?;
         Some(Self {
             connection,
             ..self.fork()
         })
+    }
+
+    pub(super) fn node(&self) -> usize {
+        self.scenario.first_node + self.host
     }
 
     pub(super) fn is_at_master(&self) -> bool {

@@ -29,6 +29,18 @@ pub(super) const ALL: [Fault; 11] = [
     stop_filter_server,
 ];
 
+/// Those that leave clocks and filter servers alone.
+pub(super) const OF_BROKERS: [Fault; 8] = [
+    kill,
+    cut_power,
+    divide_network,
+    hand_over,
+    replace_member,
+    delete_old_files,
+    fill_disk,
+    damage_record,
+];
+
 /// Clocks differ by at most twice this, ms. A consumer relies on its lock for half of its life, so the difference must be below 30 s.
 const MOST_SKEW_MS: i64 = 12_000;
 /// A smaller disk may hold nothing but waiting messages.

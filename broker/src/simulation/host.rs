@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use futures_util::FutureExt;
 use minimq_archive::Place;
 use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::config::{Config, Sources};
@@ -31,7 +32,7 @@ use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
 use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Roles, Scenario};
-use super::{Shared, now_ms};
+use super::{Shared, catalog_server, now_ms};
 
 /// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
 pub(super) const START_MS: i64 = 4_000_000_000_000;
@@ -47,7 +48,7 @@ const KEYS: &[(&str, &str)] = &[
     ("enablePropertyFilter", "true"),
     // Any group reads a queue from the beginning while all of it is in memory.
     ("accessMessageInMemoryMaxRatio", "0"),
-    ("namesrvAddr", "names:9876"),
+    ("namesrvAddr", catalog_server::ADDRESS),
     ("haMaxTimeSlaveNotCatchup", "3000"),
     ("mappedFileSizeConsumeQueue", "800"),
     ("maxHashSlotNum", "16"),
@@ -75,6 +76,7 @@ pub(super) struct Host {
     pub(super) time: ManualTime,
     /// How far its clock is ahead.
     pub(super) skew_ms: i64,
+    pub(super) starts: u32,
     process: Option<Process>,
 }
 
@@ -115,6 +117,7 @@ impl Host {
             clock,
             time,
             skew_ms: 0,
+            starts: 0,
             process: None,
         }
     }
@@ -152,7 +155,7 @@ impl Host {
         }
     }
 
-    fn node(&self) -> usize {
+    pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.id
     }
 
@@ -169,6 +172,9 @@ impl Host {
         };
         sources.set_key("brokerRole", role);
         sources.set_key("brokerName", self.scenario.name);
+        if self.scenario.waits_for_catalog {
+            sources.set_key("catalogWaitMillis", "-1");
+        }
         if self.scenario.flushes_each_change {
             sources.set_key("flushDiskType", "SYNC_FLUSH");
         }
@@ -249,6 +255,7 @@ impl Host {
     /// As `Broker::start`, without sockets.
     pub(super) fn start(&mut self) {
         self.model.get().note(format!("{} starts", self.id));
+        self.starts += 1;
         let runtime = paused_runtime();
         let entered = runtime.enter();
         let config = self.config();
@@ -291,6 +298,7 @@ impl Host {
             filter_runner: Some(Arc::new(SimulatedFilterServer(self.model.clone()))),
         };
         let broker = assemble(parts, others);
+        broker.cluster.probe().now_or_never().unwrap();
         let _ = broker.replication.tend_journal();
         if keys.is_slave() {
             broker.replication.start_following();

@@ -6,11 +6,12 @@
 //! |---|---|
 //! | `scenario` | what a seed chooses before it runs |
 //! | `world`, `set`, `host` | the course of a run, one broker set, and one broker with its own clock, disk and runtime |
-//! | `network`, `filter_server` | what brokers and clients reach |
+//! | `network`, `catalog_server`, `filter_server` | what brokers and clients reach |
 //! | `actors`, `client` | the work, and the connections over which it is done |
 //! | `faults` | what goes wrong |
 //! | `model` | what is right, by what the actors did and were answered |
 //! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
+//! | `cluster` | another course of a run, for two sets with one catalog |
 //! | `audit`, `tables`, `floors`, `archive` | checks inside the brokers, which excuse nothing that the model demands |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
@@ -20,7 +21,9 @@ mod actors;
 mod ageing;
 mod archive;
 mod audit;
+mod catalog_server;
 mod client;
+mod cluster;
 mod faults;
 mod filter_server;
 mod floors;
@@ -89,15 +92,17 @@ fn watch_panics() {
     });
 }
 
+type Course = fn(World);
+
 /// Runs one seed. Returns what has happened, or panics with the end of that.
-fn run(seed: u64) -> Vec<String> {
+fn run(seed: u64, course: Course) -> Vec<String> {
     watch_panics();
     // A thread of its own, since the simulated time and the random numbers are those of the thread.
     let thread = std::thread::spawn(move || {
         let shows_log = std::env::var_os("MINIMQ_BROKER_LOG").is_some();
         let log = tracing_subscriber::fmt().with_test_writer().without_time();
         let _logging = shows_log.then(|| tracing::subscriber::set_default(log.finish()));
-        let outcome = std::panic::catch_unwind(|| World::new(seed).run());
+        let outcome = std::panic::catch_unwind(|| course(World::new(seed)));
         (outcome, HISTORY.take())
     });
     let (outcome, history) = thread.join().unwrap();
@@ -119,21 +124,34 @@ fn seeds() -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-#[test]
-fn whole_brokers_lose_nothing_under_any_work_and_faults() {
+fn run_seeds(course: Course) {
     let failed: Vec<u64> = seeds()
-        .filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err())
+        .filter(|seed| std::panic::catch_unwind(|| run(*seed, course)).is_err())
         .collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
 #[test]
+fn whole_brokers_lose_nothing_under_any_work_and_faults() {
+    run_seeds(World::run);
+}
+
+#[test]
+fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
+    run_seeds(cluster::run);
+}
+
+#[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn a_seed_repeats_exactly() {
-    for seed in seeds().take(6) {
-        let history = run(seed);
+    let courses = [World::run as Course, cluster::run];
+    for (seed, course) in seeds()
+        .take(6)
+        .flat_map(|seed| courses.map(|course| (seed, course)))
+    {
+        let history = run(seed, course);
         assert!(history.len() > 100);
-        let again = run(seed);
+        let again = run(seed, course);
         let difference = history
             .iter()
             .zip(&again)

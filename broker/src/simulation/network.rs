@@ -24,8 +24,7 @@ use minimq_protocol::header::{
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::sets::StandingReport;
-use minimq_remoting::internal::NameServers;
-use minimq_remoting::internal::{client_in_memory, serve_in_memory};
+use minimq_remoting::internal::{NameServers, client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
@@ -39,6 +38,7 @@ use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
+use super::catalog_server::{CLUSTER, CatalogServer, WayToLeader};
 use super::scenario::{INNER_ACCOUNT, PASSWORD, Roles, Scenario};
 use super::{Shared, now_ms};
 
@@ -123,6 +123,7 @@ pub(super) struct Network {
     apart: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
     stalled: Vec<Waker>,
+    pub(super) leader: CatalogServer,
     heard: Brokers,
     sets: Sets,
     /// What the leader of the name servers has decided, and they have not agreed on yet.
@@ -151,7 +152,7 @@ impl Network {
         self.apart.is_empty()
     }
 
-    fn reaches(&self, one: usize, other: usize) -> bool {
+    pub(super) fn reaches(&self, one: usize, other: usize) -> bool {
         !self.apart.contains(&(one.min(other), one.max(other)))
     }
 
@@ -187,6 +188,7 @@ impl Network {
         };
         BrokerData {
             broker_addrs: (0..set.roles.members()).map(member).collect(),
+            cluster: Some(CLUSTER.to_owned()),
             ..BrokerData::default()
         }
     }
@@ -302,11 +304,14 @@ impl SimulatedPeers {
 
 impl Peers for SimulatedPeers {
     fn has_catalog(&self, _: Target<'_>, _: &str) -> Call<bool> {
-        self.ask_name_servers(|_| false)
+        self.ask_name_servers(|network| network.leader.has_catalog())
     }
 
-    fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
-        self.remote.name_servers(config)
+    fn name_servers(&self, _: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
+        Arc::new(WayToLeader {
+            network: self.network.clone(),
+            node: self.own,
+        })
     }
 
     fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
@@ -326,7 +331,8 @@ impl Peers for SimulatedPeers {
     ) -> Call<Registered> {
         let master = self.scenario.first_node;
         let is_configured_slave = self.scenario.roles != Roles::Elected && self.own != master;
-        self.ask_name_servers(|_| Registered {
+        self.ask_name_servers(|network| Registered {
+            has_catalog: network.leader.has_catalog(),
             takes_parts: true,
             master_addr: is_configured_slave.then(|| format!("broker:{master}")),
             ha_server_addr: is_configured_slave.then(|| format!("log:{master}")),

@@ -88,6 +88,9 @@ pub(super) struct Scenario {
     pub(super) flushes_each_change: bool,
     pub(super) access: Access,
     pub(super) uses_archive: bool,
+    pub(super) has_catalog: bool,
+    /// `catalogWaitMillis=-1`.
+    pub(super) waits_for_catalog: bool,
     pub(super) first_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,
@@ -125,6 +128,9 @@ impl Scenario {
                     .choice([Access::WhiteList, Access::Users, Access::Open])
                     .unwrap(),
                 uses_archive: rng.bool(),
+                // The actors take the settings of a set for its own.
+                has_catalog: roles.len() == 1 && rng.clone().fork().u8(..3) == 0,
+                waits_for_catalog: false,
                 first_queues: rng.i32(1..=max_queues),
                 max_queues,
                 pull_selector,
@@ -133,6 +139,25 @@ impl Scenario {
             }
         };
         (0..roles.len()).map(choose).collect()
+    }
+
+    /// Two sets that can share a catalog.
+    pub(super) fn choose_cluster(rng: &mut Rng) -> Vec<Self> {
+        let access = if rng.u8(..3) == 0 {
+            Access::Open
+        } else {
+            Access::Users
+        };
+        let mut sets = std::iter::repeat_with(|| Self::choose_all(rng))
+            .find(|sets| sets.len() == 2)
+            .unwrap();
+        for set in &mut sets {
+            set.access = access;
+            set.uses_archive = false;
+            set.has_catalog = true;
+            set.waits_for_catalog = rng.u8(..4) == 0;
+        }
+        sets
     }
 
     /// Whether only the disk keeps what was acknowledged through a power cut.

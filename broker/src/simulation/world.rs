@@ -9,6 +9,7 @@ use tokio::runtime::Runtime;
 use crate::base::time::{SIMULATED, boot_time};
 
 use super::actors::{self, Actor};
+use super::catalog_server::publish_empty;
 use super::client::Client;
 use super::host::paused_runtime;
 use super::network::{self, Network};
@@ -22,16 +23,16 @@ const BUSY_TICKS: u32 = 320;
 /// Before and after, the brokers mostly wait for an election or for delayed messages.
 pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
 /// How long anything may take without faults.
-const MAX_QUIET_MS: i64 = 150_000;
+pub(super) const MAX_QUIET_MS: i64 = 150_000;
 
 pub(super) struct World {
-    rng: Rng,
+    pub(super) rng: Rng,
     /// Runs the actors, which outlive the brokers that they call.
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
     pool: minimq_remoting::Client,
-    network: Shared<Network>,
+    pub(super) network: Shared<Network>,
     pub(super) sets: Vec<Set>,
-    tick: Duration,
+    pub(super) tick: Duration,
 }
 
 impl World {
@@ -40,6 +41,7 @@ impl World {
         SIMULATED.set(Some(Duration::from_secs(100)));
         let network = Shared::new(Network::default());
         let runtime = paused_runtime();
+        network.get().leader.runtime = Some(runtime.handle().clone());
         Self {
             pool: runtime.block_on(async { network::client_at(network::CLIENTS, &network) }),
             rng: Rng::with_seed(seed).fork(),
@@ -50,12 +52,14 @@ impl World {
         }
     }
 
-    pub(super) fn run(&mut self) {
+    pub(super) fn run(mut self) {
         let scenarios = Scenario::choose_all(&mut self.rng);
         note(format_args!("{scenarios:?}"));
+        if scenarios.iter().any(|scenario| scenario.has_catalog) {
+            self.runtime.block_on(publish_empty(&self.network));
+        }
         for scenario in scenarios {
-            self.sets
-                .push(Set::start(scenario, &self.network, self.rng.fork()));
+            self.add_set(scenario);
         }
         // A first election would take most of the time that the later set has.
         self.repeat(self.sets.len() - 1, |_| None);
@@ -84,9 +88,14 @@ impl World {
         }
         let with_archive = self.sets.iter().position(|set| set.scenario.uses_archive);
         let set = with_archive.unwrap_or(0);
-        ageing::run(self, set);
+        ageing::run(&mut self, set);
         self.complete(set, actors::log_in_all);
         self.sets[set].check_snapshot();
+    }
+
+    pub(super) fn add_set(&mut self, scenario: Scenario) {
+        self.sets
+            .push(Set::start(scenario, &self.network, self.rng.fork()));
     }
 
     fn finish_set_up(&mut self, set: usize) {
@@ -102,12 +111,30 @@ impl World {
             return self.start_at_master(set, actors::SET_UP);
         }
         for _ in 0..self.rng.choice([0, 0, 1, 1, 1, 3]).unwrap() {
-            // Clients with an old route ask a slave, or a master that was replaced.
-            let any = self.rng.usize(..self.sets[set].hosts.len());
-            let master = self.sets[set].master().filter(|_| self.rng.u8(..8) > 0);
+            let host = self.routed_host(set);
             let actor = *self.rng.choice(actors).unwrap();
-            self.start(set, master.unwrap_or(any), actor);
+            self.start(set, host, actor);
         }
+    }
+
+    /// Mostly the master. Clients with an old route ask a slave, or a master that was replaced.
+    pub(super) fn routed_host(&mut self, set: usize) -> usize {
+        let any = self.rng.usize(..self.sets[set].hosts.len());
+        let master = self.sets[set].master().filter(|_| self.rng.u8(..8) > 0);
+        master.unwrap_or(any)
+    }
+
+    pub(super) fn connect(
+        &mut self,
+        set: usize,
+        host: usize,
+    ) -> impl Future<Output = Option<Client>> + use<> {
+        Client::connect(
+            self.pool.clone(),
+            self.sets[set].model.clone(),
+            self.rng.fork(),
+            host,
+        )
     }
 
     pub(super) fn start_at_master(&mut self, set: usize, actor: Actor) {
@@ -117,8 +144,7 @@ impl World {
     }
 
     fn start(&mut self, set: usize, host: usize, actor: Actor) {
-        let model = self.sets[set].model.clone();
-        let client = Client::connect(self.pool.clone(), model, self.rng.fork(), host);
+        let client = self.connect(set, host);
         self.runtime
             .spawn(async move { actor(client.await?).await });
     }
@@ -147,8 +173,7 @@ impl World {
         F: Future<Output = Option<T>> + Send + 'static,
     {
         let master = self.sets[set].master()?;
-        let model = self.sets[set].model.clone();
-        let client = Client::connect(self.pool.clone(), model, self.rng.fork(), master);
+        let client = self.connect(set, master);
         let task = self
             .runtime
             .block_on(async { Some(tokio::spawn(work(client.await?))) })?;

@@ -20,6 +20,8 @@ use super::model::{CHANGING, FILTERED, GROUPS, PULLING, TOPICS};
 use super::now_ms;
 
 pub(super) use dead_letters::INSPECTOR;
+pub(super) use operators::group_request;
+pub(super) use pulls::Reader;
 pub(super) use transactions::SimulatedProducers;
 pub(super) use users::log_in_all;
 
@@ -84,7 +86,7 @@ pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
 
 /// How a consumer treats its messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Manner {
+pub(super) enum Manner {
     /// It takes few, and fails at some.
     Careless,
     /// It takes many, and handles all.

@@ -37,7 +37,7 @@ pub(super) struct Notes {
     settings: BTreeMap<&'static str, Vec<i64>>,
 }
 
-fn group_request(name: &str, setting: i64) -> Command {
+pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command {
     let group = SubscriptionGroupConfig {
         retry_max_times: RETRIES,
         which_broker_when_consume_slowly: setting,

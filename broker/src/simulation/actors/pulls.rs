@@ -19,20 +19,20 @@ use super::Manner;
 
 /// A group in a queue.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'t> {
-    pub(super) group: &'static str,
-    pub(super) topic: &'t str,
-    pub(super) queue_id: i32,
+pub(in crate::simulation) struct Reader<'t> {
+    pub(in crate::simulation) group: &'static str,
+    pub(in crate::simulation) topic: &'t str,
+    pub(in crate::simulation) queue_id: i32,
 }
 
-pub(super) struct Pulled {
-    pub(super) records: Vec<MessageView>,
-    pub(super) next_offset: i64,
-    pub(super) has_more: bool,
+pub(in crate::simulation) struct Pulled {
+    pub(in crate::simulation) records: Vec<MessageView>,
+    pub(in crate::simulation) next_offset: i64,
+    pub(in crate::simulation) has_more: bool,
 }
 
 impl Reader<'_> {
-    pub(super) fn commit(self, offset: i64) -> Command {
+    pub(in crate::simulation) fn commit(self, offset: i64) -> Command {
         let header = UpdateConsumerOffsetRequest {
             consumer_group: self.group,
             topic: self.topic,
@@ -84,7 +84,7 @@ impl Client {
         answer.ext.get("offset")?.parse().ok()
     }
 
-    pub(super) async fn pull_at(
+    pub(in crate::simulation) async fn pull_at(
         &mut self,
         reader: Reader<'_>,
         offset: i64,

@@ -1,0 +1,119 @@
+//! What goes wrong with a whole set, or with the name servers.
+
+use std::sync::Arc;
+
+use minimq_namesrv::internal::LocalCatalogs;
+
+use crate::simulation::network::CLIENTS;
+use crate::simulation::{note, now_ms};
+
+use super::Run;
+use super::model::{Loss, NEVER_MS};
+
+/// It can outlast a broker's wait for the catalog, and the grace of a mark.
+const MAX_OUTAGE_MS: i64 = 15_000;
+
+pub(super) type Fault = fn(&mut Run);
+
+pub(super) const ALL: [Fault; 8] = [
+    stop_set,
+    stop_set,
+    cut_off_set,
+    cut_off_set,
+    lose_leader,
+    lose_answers,
+    empty_name_servers,
+    back_up_or_restore,
+];
+
+/// A copy of the name servers' disks.
+pub(super) struct Backup {
+    catalogs: LocalCatalogs,
+    taken_ms: i64,
+}
+
+fn begin_outage(run: &mut Run, what: &str, max_ms: i64) -> i64 {
+    let until_ms = now_ms() + run.world.rng.i64(0..max_ms);
+    note(format_args!("{what} until {until_ms} ms"));
+    until_ms
+}
+
+fn stop_set(run: &mut Run) {
+    let set = run.any_set();
+    let what = format!("{} is down", run.world.sets[set].scenario.name);
+    run.down_until_ms[set] = begin_outage(run, &what, MAX_OUTAGE_MS);
+    for host in run.world.sets[set]
+        .hosts
+        .iter_mut()
+        .filter(|host| host.is_up())
+    {
+        host.kill();
+    }
+}
+
+fn cut_off_set(run: &mut Run) {
+    let set = run.any_set();
+    let what = format!(
+        "{} is cut off from the catalog",
+        run.world.sets[set].scenario.name
+    );
+    let until_ms = begin_outage(run, &what, MAX_OUTAGE_MS);
+    let nodes = run.world.sets[set]
+        .hosts
+        .iter()
+        .map(|host| (host.node(), until_ms));
+    run.world
+        .network
+        .get()
+        .leader
+        .cut_off_until_ms
+        .extend(nodes);
+}
+
+fn lose_leader(run: &mut Run) {
+    let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 3);
+    let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
+    run.world
+        .network
+        .get()
+        .leader
+        .cut_off_until_ms
+        .extend(nodes);
+}
+
+fn lose_answers(run: &mut Run) {
+    let until_ms = begin_outage(run, "calls to the catalog are late or lost", MAX_OUTAGE_MS);
+    run.world.network.get().leader.unreliable_until_ms = until_ms;
+}
+
+fn empty_name_servers(run: &mut Run) {
+    replace_catalogs(run, LocalCatalogs::default(), None);
+}
+
+fn back_up_or_restore(run: &mut Run) {
+    match run.backup.take() {
+        Some(Backup { catalogs, taken_ms }) => replace_catalogs(run, catalogs, Some(taken_ms)),
+        None if run.model.get().is_catalog_lost() => {}
+        None => {
+            let catalogs = run.world.network.get().leader.catalogs.copy();
+            run.backup = Some(Backup {
+                catalogs,
+                taken_ms: now_ms(),
+            });
+        }
+    }
+}
+
+fn replace_catalogs(run: &mut Run, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
+    let mut model = run.model.get();
+    if !model.is_catalog_lost() {
+        note(format_args!(
+            "the name servers lose the catalog, and have a backup from {backup_ms:?}"
+        ));
+        model.losses.push(Loss {
+            backup_ms,
+            mended_ms: NEVER_MS,
+        });
+        run.world.network.get().leader.catalogs = Arc::new(catalogs);
+    }
+}

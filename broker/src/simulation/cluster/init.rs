@@ -1,0 +1,138 @@
+//! What `mqadmin cluster init` and `cluster join` ask of brokers and name servers, for sets whose settings need no merging.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::content::Content;
+use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Read, Version};
+use minimq_protocol::internal::catalog::sets::{Join, SetSettings, StandingReport};
+use minimq_protocol::internal::catalog::setting::Kind;
+
+use crate::simulation::now_ms;
+
+use super::Operator;
+
+fn revision_of(version: &Option<Version>) -> i64 {
+    version.as_ref().map_or(ABSENT, |version| version.revision)
+}
+
+fn kind_of(key: &str) -> Kind {
+    Kind::split(key).unwrap().0
+}
+
+/// The newest copy without its marks, and the newest users. For the first catalog, the settings of the first set.
+fn newest_values(sets: &[SetSettings], left: &Content) -> BTreeMap<String, Opaque> {
+    let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
+    let newest = sets
+        .iter()
+        .max_by_key(|set| revision_of(&set.report.applied))
+        .unwrap();
+    let mut values = match revision_of(&newest.report.applied) {
+        ABSENT => return sets[0].own.clone(),
+        revision if revision < left.version.revision => {
+            BTreeMap::from_iter(left.entries.values().map(value_of))
+        }
+        _ => newest.copy.iter().map(value_of).collect(),
+    };
+    values.retain(|key, _| !matches!(kind_of(key), Kind::Mark | Kind::DroppedMarks | Kind::User));
+    let newest = sets
+        .iter()
+        .max_by_key(|set| revision_of(&set.users_version))
+        .unwrap();
+    if revision_of(&newest.users_version) < left.version.revision {
+        values.extend(left.of_kind(Kind::User).map(value_of));
+    } else {
+        values.extend(
+            newest
+                .own
+                .clone()
+                .into_iter()
+                .filter(|(key, _)| kind_of(key) == Kind::User),
+        );
+    }
+    values
+}
+
+impl Operator {
+    pub(super) async fn read_catalog(&self) -> Option<Content> {
+        let mut content = Content::default();
+        content.update(self.catalog.read(&Read::default()).await.ok()?);
+        Some(content)
+    }
+
+    pub(super) async fn standing(&self) -> Option<StandingReport> {
+        let answer = self
+            .client
+            .call(Command::request(request::GET_CATALOG_STANDING))
+            .await
+            .ok()?;
+        Some(StandingReport::from_json(&answer.body).unwrap())
+    }
+
+    async fn settings(&self) -> Option<SetSettings> {
+        let answer = self
+            .client
+            .call(Command::request(request::GET_SET_SETTINGS))
+            .await
+            .ok()?;
+        Some(SetSettings::from_json(&answer.body).unwrap())
+    }
+
+    /// The set skips all marks so far.
+    pub(super) async fn join(&self) -> Option<()> {
+        let join = Join {
+            own: self.settings().await?.own,
+            version: self.read_catalog().await?.version,
+        };
+        self.client
+            .call(Command::request(request::JOIN_CATALOG).with_body(join.to_wire()))
+            .await
+            .ok()?;
+        self.client
+            .note(format!("the set has joined {:?}", join.version));
+        Some(())
+    }
+}
+
+/// Makes or rebuilds the catalog, with an operator at the master of each set. A run that has published one only needs the joins.
+pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
+    let left = masters[0].read_catalog().await?;
+    if left.version.id != id {
+        let mut sets = Vec::new();
+        for master in masters {
+            sets.push(master.settings().await?);
+        }
+        let versions = sets
+            .iter()
+            .flat_map(|set| [&set.report.applied, &set.users_version]);
+        let highest = versions
+            .map(revision_of)
+            .fold(left.version.revision, i64::max);
+        let version = Version {
+            id: id.to_owned(),
+            revision: highest + 1,
+        };
+        let values = newest_values(&sets, &left).into_iter();
+        let entries = values
+            .map(|(key, value)| Entry {
+                key,
+                value,
+                revision: ABSENT,
+            })
+            .collect();
+        let replaces = Some(left.version).filter(|version| version.revision != ABSENT);
+        let catalog = &masters[0].catalog;
+        let draft = catalog.stage(version, replaces, entries).await.ok()?;
+        catalog.publish(draft).await.ok()?;
+    }
+    for master in masters {
+        master.join().await?;
+    }
+    let mut model = masters[0].model.get();
+    model.is_initialized = true;
+    if let Some(loss) = model.losses.last_mut() {
+        loss.mended_ms = now_ms();
+    }
+    Some(())
+}

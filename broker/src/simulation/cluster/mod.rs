@@ -1,0 +1,404 @@
+//! A run of two sets with one catalog. Operators change it at either set, while the other is down, cut off or failing over.
+//!
+//! | module | what |
+//! |---|---|
+//! | `settings`, `topics`, `init` | what operators and producers do, and what they check |
+//! | `faults` | what goes wrong, beside the faults of single brokers |
+//! | `model` | what is right |
+
+mod faults;
+mod init;
+mod model;
+mod settings;
+mod topics;
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt, join_all};
+use minimq_remoting::internal::CatalogClient;
+use tokio::task::JoinHandle;
+
+use super::actors::group_request;
+use super::catalog_server::client_of_tools;
+use super::client::Client;
+use super::faults::{OF_BROKERS, disturb_by_chance, elect_if_none_is_in_sync, mend_all};
+use super::model::FILTERED;
+use super::scenario::Scenario;
+use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
+use super::{Shared, note, now_ms};
+
+use model::{ClusterModel, NEVER_MS, Term};
+use settings::Setting;
+
+const SETS: usize = 2;
+const BUSY_TICK: Duration = Duration::from_millis(100);
+const BUSY_TICKS: u32 = 400;
+const MEAN_TICKS_PER_FAULT: u32 = 60;
+const MEAN_TICKS_TO_REBUILD: u32 = 25;
+/// After so many quiet ticks, offsets are in the journal, and late requests have arrived.
+const SETTLING_TICKS: u32 = 12;
+
+/// An operator or producer at one broker.
+struct Operator {
+    client: Client,
+    catalog: CatalogClient,
+    model: Shared<ClusterModel>,
+}
+
+impl Operator {
+    fn term(&self) -> Option<Term> {
+        self.model.get().terms.get(&self.client.node()).copied()
+    }
+}
+
+type Work = fn(Operator) -> BoxFuture<'static, Option<()>>;
+
+const READ: Work = |operator| async move { operator.read_all().await.map(drop) }.boxed();
+const SEND: Work = |operator| operator.send_any().boxed();
+/// Each with the mean number of ticks between two of its starts.
+const WORK: [(Work, u32); 7] = [
+    (READ, 6),
+    (SEND, 4),
+    (|operator| operator.change_any().boxed(), 6),
+    (|operator| operator.create_topic().boxed(), 20),
+    (|operator| operator.delete_topic().boxed(), 50),
+    (|operator| operator.delete_filter().boxed(), 40),
+    (|operator| operator.drain_or_resume().boxed(), 30),
+];
+
+struct Run {
+    world: World,
+    model: Shared<ClusterModel>,
+    down_until_ms: [i64; SETS],
+    backup: Option<faults::Backup>,
+    /// The last `cluster init`.
+    init: Option<JoinHandle<Option<()>>>,
+    /// The work that was started among the faults.
+    started: Vec<JoinHandle<Option<()>>>,
+}
+
+pub(super) fn run(world: World) {
+    let mut run = Run {
+        world,
+        model: Shared::new(ClusterModel::default()),
+        down_until_ms: [0; SETS],
+        backup: None,
+        init: None,
+        started: Vec::new(),
+    };
+    run.set_up();
+    run.work_among_faults();
+    run.mend();
+    run.check_settings();
+    run.check_topics();
+}
+
+impl Run {
+    /// The first set has settings from before the catalog. The second is empty, and starts before or after `cluster init`.
+    fn set_up(&mut self) {
+        let scenarios = Scenario::choose_cluster(&mut self.world.rng);
+        note(format_args!("{scenarios:?}"));
+        let (early, late) = scenarios.split_at(self.world.rng.usize(1..=SETS));
+        early
+            .iter()
+            .for_each(|scenario| self.world.add_set(*scenario));
+        self.complete(0, |operator| {
+            async move {
+                operator.create_all_topics().await?;
+                operator
+                    .client
+                    .call(group_request(FILTERED, 0))
+                    .await
+                    .ok()?;
+                operator
+                    .change(Setting::Group, operator.new_value())
+                    .await?;
+                operator
+                    .change(Setting::Attachment, operator.new_value())
+                    .await
+            }
+            .boxed()
+        });
+        self.finish_init();
+        late.iter()
+            .for_each(|scenario| self.world.add_set(*scenario));
+        for set in 0..SETS {
+            self.complete(set, |operator| {
+                async move {
+                    operator.create_all_topics().await?;
+                    operator.consume_first_message().await
+                }
+                .boxed()
+            });
+        }
+        (0..SETTLING_TICKS).for_each(|_| self.tick());
+    }
+
+    fn work_among_faults(&mut self) {
+        self.world.tick = BUSY_TICK;
+        let rng = &mut self.world.rng;
+        let of_brokers = Vec::from_iter(OF_BROKERS.into_iter().filter(|_| rng.bool()));
+        let of_cluster = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
+        for _ in 0..BUSY_TICKS {
+            for (work, mean_ticks) in WORK {
+                if self.one_in(mean_ticks) {
+                    let set = self.any_set();
+                    let host = self.world.routed_host(set);
+                    self.start(set, host, work);
+                }
+            }
+            if self.one_in(MEAN_TICKS_PER_FAULT)
+                && let Some(fault) = self.world.rng.choice(&of_cluster)
+            {
+                fault(self);
+            }
+            // With a fault in every second, an elected set would rarely have a master.
+            let of_brokers = if self.one_in(3) { &of_brokers[..] } else { &[] };
+            for (set, down_until_ms) in self.world.sets.iter_mut().zip(self.down_until_ms) {
+                if now_ms() >= down_until_ms {
+                    disturb_by_chance(set, of_brokers);
+                }
+            }
+            if self.one_in(MEAN_TICKS_TO_REBUILD) && self.model.get().is_catalog_lost() {
+                self.start_init();
+            }
+            self.tick();
+        }
+    }
+
+    fn mend(&mut self) {
+        self.world.tick = QUIET_TICK;
+        self.world.sets.iter_mut().for_each(mend_all);
+        self.world.network.get().leader.cut_off_until_ms.clear();
+        self.world.network.get().leader.unreliable_until_ms = 0;
+        self.until("the end of all requests", |run| {
+            run.started
+                .iter()
+                .all(JoinHandle::is_finished)
+                .then_some(())
+        });
+        (0..SETTLING_TICKS).for_each(|_| self.tick());
+        self.until("a rebuilt catalog", |run| {
+            let is_lost = run.model.get().is_catalog_lost();
+            if is_lost {
+                run.start_init();
+            }
+            (!is_lost).then_some(())
+        });
+    }
+
+    /// All brokers come to have the same values, and those agree with every answer to an operator.
+    fn check_settings(&mut self) {
+        let values = self.until("equal settings at all brokers", |run| {
+            let sets = &run.world.sets;
+            let hosts = Vec::from_iter(
+                (0..SETS).flat_map(|set| (0..sets[set].hosts.len()).map(move |host| (set, host))),
+            );
+            let operators =
+                Vec::from_iter(hosts.into_iter().map(|(set, host)| run.operator(set, host)));
+            let mut found =
+                run.wait_for(join_all(operators.into_iter().map(|operator| async move {
+                    operator.await?.settled_values().await
+                })));
+            found.dedup();
+            found.pop().flatten().filter(|_| found.is_empty())
+        });
+        for (setting, value) in Setting::all(self.world.sets[0].scenario.access)
+            .into_iter()
+            .zip(values)
+        {
+            let possible = self.model.get().possible_values(setting, NEVER_MS);
+            assert!(
+                possible.contains(&value),
+                "the sets agree on {setting:?} = {value}, and not on one of {possible:?}"
+            );
+        }
+    }
+
+    fn check_topics(&mut self) {
+        for set in 0..SETS {
+            self.complete(set, |mut operator| {
+                async move {
+                    // A mark has closed a topic, which the operator keeps.
+                    if operator
+                        .standing()
+                        .await?
+                        .pending
+                        .values()
+                        .any(|why| why.contains("cluster join"))
+                    {
+                        operator.join().await?;
+                    }
+                    operator
+                        .change(
+                            Setting::Drained(operator.client.scenario.name),
+                            Setting::ABSENT,
+                        )
+                        .await?;
+                    operator.create_all_topics().await?;
+                    operator.send(topics::LASTING).await?;
+                    operator.check_offset().await?;
+                    operator.check_messages().await?;
+                    operator.standing().await?.pending.is_empty().then_some(())
+                }
+                .boxed()
+            });
+            self.world.sets[set].check_snapshot();
+        }
+    }
+
+    fn one_in(&mut self, count: u32) -> bool {
+        self.world.rng.u32(..count) == 0
+    }
+
+    fn any_set(&mut self) -> usize {
+        self.world.rng.usize(..SETS)
+    }
+
+    fn operator(&mut self, set: usize, host: usize) -> BoxFuture<'static, Option<Operator>> {
+        let client = self.world.connect(set, host);
+        let (catalog, model) = (client_of_tools(&self.world.network), self.model.clone());
+        async move {
+            Some(Operator {
+                client: client.await?,
+                catalog,
+                model,
+            })
+        }
+        .boxed()
+    }
+
+    fn start(&mut self, set: usize, host: usize, work: Work) {
+        let operator = self.operator(set, host);
+        self.started.push(
+            self.world
+                .runtime
+                .spawn(async move { work(operator.await?).await }),
+        );
+    }
+
+    /// `None` unless each set has a master.
+    fn prepare_init(&mut self) -> Option<BoxFuture<'static, Option<()>>> {
+        let sets = 0..self.world.sets.len();
+        let at_master = |set: usize| Some(self.operator(set, self.world.sets[set].master()?));
+        let masters: Vec<_> = sets.map(at_master).collect::<Option<_>>()?;
+        let id = format!("catalog-{}", self.model.get().losses.len());
+        Some(
+            async move {
+                let masters: Vec<_> = join_all(masters).await.into_iter().collect::<Option<_>>()?;
+                init::init(&masters, &id).await
+            }
+            .boxed(),
+        )
+    }
+
+    fn start_init(&mut self) {
+        if self.init.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.init = self
+                .prepare_init()
+                .map(|init| self.world.runtime.spawn(init));
+        }
+    }
+
+    fn finish_init(&mut self) {
+        self.until("the first catalog", |run| {
+            let init = run.prepare_init()?;
+            run.wait_for(init)
+        });
+    }
+
+    /// Repeats some work at the master until it succeeds.
+    #[track_caller]
+    fn complete(&mut self, set: usize, work: Work) {
+        self.until(
+            &format!("the work at {}", std::panic::Location::caller()),
+            |run| {
+                let operator = run.operator(set, run.world.sets[set].master()?);
+                run.wait_for(async move { work(operator.await?).await })
+            },
+        );
+    }
+
+    fn wait_for<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> T {
+        let task = self.world.runtime.spawn(work);
+        while !task.is_finished() {
+            self.tick();
+        }
+        task.now_or_never().unwrap().unwrap()
+    }
+
+    fn until<T>(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> Option<T>) -> T {
+        let deadline_ms = now_ms() + MAX_QUIET_MS;
+        loop {
+            if let Some(result) = attempt(self) {
+                return result;
+            }
+            assert!(now_ms() < deadline_ms, "the run waits in vain for {what}");
+            self.world
+                .sets
+                .iter_mut()
+                .for_each(elect_if_none_is_in_sync);
+            (0..5).for_each(|_| self.tick());
+        }
+    }
+
+    /// A broker that has started or has a new role is asked at once.
+    fn tick(&mut self) {
+        for set in 0..self.world.sets.len() {
+            for host in 0..self.world.sets[set].hosts.len() {
+                if self.update_term(set, host) {
+                    self.start(set, host, READ);
+                    self.start(set, host, SEND);
+                }
+            }
+        }
+        self.world.tick();
+    }
+
+    /// Returns whether a term has begun.
+    fn update_term(&self, set: usize, host: usize) -> bool {
+        let set = &self.world.sets[set];
+        let host = &set.hosts[host];
+        let (mut model, network) = (self.model.get(), self.world.network.get());
+        let earlier = model
+            .terms
+            .remove(&host.node())
+            .filter(|term| term.starts == host.starts);
+        if !host.is_up() {
+            return false;
+        }
+        let is_master = !host.broker().config.get().is_slave();
+        let has_catalog = !model.is_catalog_lost() && model.is_initialized;
+        let reaches_catalog = has_catalog && network.reaches_leader(host.node());
+        let lasting = earlier.filter(|term| term.is_master == is_master);
+        let mut term = lasting.unwrap_or_else(|| {
+            let begun_ms = now_ms() - QUIET_TICK.as_millis() as i64;
+            let is_handover = earlier.is_some()
+                && network.wants_handover == Some(network.elected_set().epoch - 1);
+            let awaited_ms = if is_master && has_catalog && !is_handover {
+                begun_ms
+            } else if earlier.is_none() && reaches_catalog {
+                // A starting slave waits for its master, which may lag. An empty one needs a name server to know of the catalog.
+                let master = set
+                    .master()
+                    .and_then(|master| model.terms.get(&set.hosts[master].node()));
+                master.map_or(0, |master| master.followed_ms)
+            } else {
+                0
+            };
+            Term {
+                begun_ms,
+                starts: host.starts,
+                is_master,
+                awaited_ms,
+                waits_for_ever: set.scenario.waits_for_catalog,
+                followed_ms: 0,
+                disturbed_ms: now_ms(),
+            }
+        });
+        let is_reliable = reaches_catalog && now_ms() >= network.leader.unreliable_until_ms;
+        term.pass_tick(is_reliable && host.takes_messages() && !host.has_small_disk);
+        model.terms.insert(host.node(), term);
+        lasting.is_none()
+    }
+}

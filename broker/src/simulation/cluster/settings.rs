@@ -1,0 +1,330 @@
+//! Settings of every kind of entry. Each is a number, which operators change at any broker and read at any other.
+
+use futures_util::future::join_all;
+use minimq_protocol::Command;
+use minimq_protocol::body::{
+    DeployedFilters, FilterAttachment, FullGroup, FullTopic, QuotaList, SubscriptionGroupConfig,
+};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+use minimq_protocol::internal::catalog::content::Edits;
+use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::internal::catalog::sets::{SETS_FIELD, Standing};
+
+use crate::simulation::actors::group_request;
+use crate::simulation::model::{FILTERED, Outcome};
+use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
+
+use super::Operator;
+use super::model::{Attempt, Term, Write};
+use super::topics::{LASTING, topic_request};
+
+/// It is deleted and made again, and keeps its offsets.
+pub(super) const GROUP: &str = "Watched";
+const FILTER: &str = "chosen";
+const FILTER_VERSIONS: i64 = 4;
+const PARAMETER: &str = "value";
+/// Values start here, so that no quota refuses a send.
+const FIRST_VALUE: i64 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setting {
+    /// Of the topic [`LASTING`]. Several share its entry, so a change must not undo another.
+    Attribute(&'static str),
+    Group,
+    Attachment,
+    Quota,
+    /// Whether this user exists.
+    User(&'static str),
+    /// Whether this set refuses new messages. Only sends show that.
+    Drained(&'static str),
+}
+
+impl Setting {
+    pub(super) const ABSENT: i64 = 0;
+    pub(super) const PRESENT: i64 = 1;
+
+    /// Those that a request can read.
+    pub(super) fn all(access: Access) -> Vec<Self> {
+        let mut all = vec![
+            Self::Attribute("send.rate"),
+            Self::Attribute("send.bytes"),
+            Self::Group,
+            Self::Attachment,
+        ];
+        if access == Access::Users {
+            all.extend([Self::Quota, Self::User("billing"), Self::User("shipping")]);
+        }
+        all
+    }
+}
+
+fn attribute_change(key: &str, value: i64) -> String {
+    match value {
+        Setting::ABSENT => format!("-{key}"),
+        _ => format!("+{key}={value}"),
+    }
+}
+
+fn filter_version(value: i64) -> i32 {
+    (1 + value % FILTER_VERSIONS) as i32
+}
+
+impl Operator {
+    pub(super) async fn change_any(mut self) -> Option<()> {
+        let setting = self
+            .client
+            .rng
+            .choice(Setting::all(self.client.scenario.access))?;
+        let value = match setting {
+            Setting::User(_) => self.client.rng.bool().into(),
+            _ if self.client.one_in(4) => Setting::ABSENT,
+            _ => self.new_value(),
+        };
+        self.change(setting, value).await
+    }
+
+    pub(super) fn new_value(&self) -> i64 {
+        FIRST_VALUE + self.model.get().writes.len() as i64
+    }
+
+    pub(super) async fn drain_or_resume(mut self) -> Option<()> {
+        let drains = self.client.one_in(4);
+        self.change(Setting::Drained(self.client.scenario.name), drains.into())
+            .await
+    }
+
+    pub(super) async fn change(&self, setting: Setting, value: i64) -> Option<()> {
+        let index = self.model.get().writes.len();
+        self.model.get().writes.push(Write {
+            setting,
+            value,
+            attempt: Attempt::begin(),
+        });
+        self.client.note(format!("{setting:?} is to be {value}"));
+        let outcome = self.write(setting, value).await.unwrap_or(Outcome::Refused);
+        self.client
+            .note(format!("{setting:?} = {value} is {outcome:?}"));
+        self.model.get().writes[index].attempt.end(outcome);
+        (outcome == Outcome::Acknowledged).then_some(())
+    }
+
+    /// `None`: a step before the change has failed.
+    async fn write(&self, setting: Setting, value: i64) -> Option<Outcome> {
+        let request = match (setting, value) {
+            (Setting::Attribute(key), _) => topic_request(LASTING)
+                .with_ext(SETS_FIELD, "")
+                .with_ext("attributes", &attribute_change(key, value)),
+            (Setting::Group, Setting::ABSENT) => {
+                Command::request(request::DELETE_SUBSCRIPTIONGROUP).with_ext("groupName", GROUP)
+            }
+            (Setting::Group, _) => group_request(GROUP, value),
+            (Setting::Attachment, Setting::ABSENT) => Command::request_with(
+                request::DETACH_FILTER,
+                &DetachFilterRequest {
+                    group: FILTERED,
+                    topic: LASTING,
+                },
+            ),
+            (Setting::Attachment, _) => self.prepare_attachment(value).await?,
+            (Setting::Quota, _) => Command::request(request::UPDATE_ACCOUNT_QUOTA)
+                .with_ext("account", ACCOUNT)
+                .with_ext("attributes", &attribute_change("consume.rate", value)),
+            (Setting::User(name), Setting::ABSENT) => {
+                Command::request(request::AUTH_DELETE_USER).with_ext("username", name)
+            }
+            (Setting::User(name), _) => {
+                let user = format!(
+                    r#"{{"username":"{name}","password":"{PASSWORD}","userType":"Super"}}"#
+                );
+                Command::request(request::AUTH_CREATE_USER)
+                    .with_ext("username", name)
+                    .with_body(user.into_bytes())
+            }
+            (Setting::Drained(set), _) => {
+                return self.write_state(set, value == Setting::PRESENT).await;
+            }
+        };
+        Some(self.client.call(request).await.outcome())
+    }
+
+    /// Deploys a version, and returns the request that attaches it.
+    async fn prepare_attachment(&self, value: i64) -> Option<Command> {
+        let version = filter_version(value);
+        let deploy = Command::request_with(
+            request::DEPLOY_FILTER,
+            &FilterVersionRequest {
+                name: FILTER,
+                version,
+            },
+        );
+        self.client
+            .call(deploy.with_body(vec![version as u8; 600]))
+            .await
+            .ok()?;
+        let mut attachment = FilterAttachment::default();
+        attachment.group = FILTERED.to_owned();
+        attachment.topic = LASTING.to_owned();
+        attachment.name = FILTER.to_owned();
+        attachment.version = version;
+        attachment
+            .parameters
+            .insert(PARAMETER.to_owned(), value.to_string());
+        Some(Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
+    }
+
+    /// It has to be refused for the version that is attached.
+    pub(super) async fn delete_filter(mut self) -> Option<()> {
+        let header = FilterVersionRequest {
+            name: FILTER,
+            version: filter_version(self.client.rng.i64(0..)),
+        };
+        let outcome = self
+            .client
+            .ask(request::DELETE_FILTER, &header)
+            .await
+            .outcome();
+        self.client
+            .note(format!("the deletion of {header:?} is {outcome:?}"));
+        Some(())
+    }
+
+    /// The last step of `broker drain`, or `broker resume`. They go straight to the name servers.
+    async fn write_state(&self, set: &str, is_drained: bool) -> Option<Outcome> {
+        let content = self.read_catalog().await?;
+        let mut entry: SetEntry = content.get(set).unwrap()?;
+        entry.sealed = is_drained;
+        entry.state = if is_drained {
+            SetState::Draining
+        } else {
+            SetState::Active
+        };
+        let mut edits = Edits::default();
+        edits.set(set, &entry);
+        for proposal in content.proposals(edits) {
+            if self.catalog.propose(&proposal).await.is_err() {
+                return Some(Outcome::Unknown);
+            }
+        }
+        Some(Outcome::Acknowledged)
+    }
+
+    async fn filters(&self) -> Option<DeployedFilters> {
+        let answer = self
+            .client
+            .call(Command::request(request::GET_DEPLOYED_FILTERS))
+            .await
+            .ok()?;
+        Some(DeployedFilters::from_json(&answer.body).unwrap())
+    }
+
+    /// `None` while the broker lacks the module of an attachment.
+    async fn find_modules(&self) -> Option<()> {
+        let DeployedFilters {
+            attached, versions, ..
+        } = self.filters().await?;
+        let is_stored = |hash: &String| versions.iter().any(|version| version.hash == *hash);
+        attached
+            .iter()
+            .all(|attached| is_stored(&attached.attachment.hash))
+            .then_some(())
+    }
+
+    /// `None`: the broker does not serve.
+    async fn read(&self, setting: Setting) -> Option<i64> {
+        let client = &self.client;
+        let read_topic = Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", LASTING);
+        let value = match setting {
+            Setting::Attribute(key) => {
+                let topic =
+                    FullTopic::from_json(&client.call(read_topic).await.ok()?.body).unwrap();
+                topic
+                    .extras
+                    .attributes
+                    .unwrap_or_default()
+                    .get(key)
+                    .map(|value| value.parse().unwrap())
+            }
+            Setting::Group => {
+                let read = Command::request(request::GET_SUBSCRIPTIONGROUP_CONFIG)
+                    .with_ext("group", GROUP);
+                let answer = client.call(read).await.0?;
+                let of_first_use =
+                    SubscriptionGroupConfig::new(GROUP).which_broker_when_consume_slowly;
+                match answer.code {
+                    response::SUCCESS => Some(
+                        FullGroup::from_json(&answer.body)
+                            .unwrap()
+                            .which_broker_when_consume_slowly,
+                    )
+                    .filter(|value| *value != of_first_use),
+                    response::SUBSCRIPTION_GROUP_NOT_EXIST => None,
+                    _ => return None,
+                }
+            }
+            Setting::Attachment => {
+                let attached = self.filters().await?.attached.pop();
+                attached.map(|attached| attached.attachment.parameters[PARAMETER].parse().unwrap())
+            }
+            Setting::Quota => {
+                let answer = client
+                    .call(Command::request(request::GET_QUOTAS))
+                    .await
+                    .ok()?;
+                let mut quotas = QuotaList::from_json(&answer.body)
+                    .unwrap()
+                    .quotas
+                    .into_iter();
+                quotas
+                    .find(|quota| quota.name == ACCOUNT)
+                    .map(|quota| quota.limit)
+            }
+            Setting::User(name) => match client.call_as(name, read_topic).await.0?.code {
+                response::SUCCESS => Some(Setting::PRESENT),
+                response::NO_PERMISSION => None,
+                _ => return None,
+            },
+            Setting::Drained(_) => return None,
+        };
+        Some(value.unwrap_or(Setting::ABSENT))
+    }
+
+    /// Reads and checks the values of [`Setting::all`].
+    pub(super) async fn read_all(&self) -> Option<Vec<i64>> {
+        let term = self.term();
+        let read = |setting| async move {
+            let value = self.read(setting).await?;
+            self.check(setting, value, term);
+            Some(value)
+        };
+        let settings = Setting::all(self.client.scenario.access).into_iter();
+        join_all(settings.map(read)).await.into_iter().collect()
+    }
+
+    /// As [`Operator::read_all`], once the broker says that it has the whole catalog.
+    pub(super) async fn settled_values(&self) -> Option<Vec<i64>> {
+        let version = self.read_catalog().await?.version;
+        let report = self.standing().await?;
+        if report.standing != Standing::Member
+            || !report.is_caught_up
+            || report.applied != Some(version)
+        {
+            self.client.note(format!("{report:?}"));
+            return None;
+        }
+        let values = self.read_all().await;
+        self.client.note(format!("the settings are {values:?}"));
+        self.find_modules().await?;
+        values
+    }
+
+    /// The broker has shown this value to a request that has begun in `term`.
+    pub(super) fn check(&self, setting: Setting, value: i64, term: Option<Term>) {
+        let (model, node) = (self.model.get(), self.client.node());
+        let possible = model.possible_values(setting, model.horizon_ms(node, term));
+        assert!(
+            possible.contains(&value),
+            "node {node} serves with {setting:?} = {value}, and not one of {possible:?}: {term:?}"
+        );
+    }
+}

@@ -1,0 +1,203 @@
+//! Topics that are created and deleted, at one set or at all, and the messages that have to stay or go.
+
+use std::collections::BTreeSet;
+
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    CreateTopicRequest, QueryConsumerOffsetRequest, SendMessageRequest, SendMessageRequestV2,
+    SendMessageResponse,
+};
+use minimq_protocol::internal::catalog::sets::{MARK_FIELD, SETS_FIELD};
+use minimq_protocol::message::MessageView;
+use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::name::AUTO_CREATE_TOPIC;
+use minimq_protocol::refusal::FORWARDED;
+use minimq_protocol::{Command, perm};
+
+use crate::simulation::actors::{INSPECTOR, Manner, Reader};
+use crate::simulation::model::Outcome;
+
+use super::Operator;
+use super::model::{Attempt, Deletion, Message};
+use super::settings::{GROUP, Setting};
+
+/// It is never deleted.
+pub(super) const LASTING: &str = "Lasting";
+/// Several, since a later deletion of a topic hides what an earlier one has done.
+const PASSING: [&str; 4] = ["First", "Second", "Third", "Fourth"];
+
+fn all_topics() -> impl Iterator<Item = &'static str> {
+    PASSING.into_iter().chain([LASTING])
+}
+
+pub(super) fn topic_request(topic: &str) -> Command {
+    let header = CreateTopicRequest {
+        topic,
+        default_topic: AUTO_CREATE_TOPIC,
+        read_queue_nums: 1,
+        write_queue_nums: 1,
+        perm: perm::READ | perm::WRITE,
+        topic_filter_type: "SINGLE_TAG",
+        ..Default::default()
+    };
+    Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
+}
+
+fn send_request(topic: &str, number: usize) -> Command {
+    let header = SendMessageRequestV2(SendMessageRequest {
+        producer_group: "Producers",
+        topic,
+        default_topic: AUTO_CREATE_TOPIC,
+        ..SendMessageRequest::default()
+    });
+    Command::request_with(request::SEND_MESSAGE_V2, &header)
+        .with_body(number.to_string().into_bytes())
+}
+
+fn number_of(message: &MessageView) -> usize {
+    str::from_utf8(message.body()).unwrap().parse().unwrap()
+}
+
+impl Operator {
+    /// At this set.
+    pub(super) async fn create_all_topics(&self) -> Option<()> {
+        for topic in all_topics() {
+            self.client.call(topic_request(topic)).await.ok()?;
+        }
+        Some(())
+    }
+
+    pub(super) async fn create_topic(mut self) -> Option<()> {
+        let topic = self.client.rng.choice(PASSING)?;
+        let sets = self.client.rng.choice(["a", "b", "a;b"])?;
+        let request = topic_request(topic).with_ext(SETS_FIELD, sets);
+        let outcome = self.client.call(request).await.outcome();
+        self.client
+            .note(format!("the creation of {topic} at {sets} is {outcome:?}"));
+        Some(())
+    }
+
+    pub(super) async fn delete_topic(mut self) -> Option<()> {
+        let topic = self.client.rng.choice(PASSING)?;
+        let set = self.client.one_in(3).then_some(self.client.scenario.name);
+        let mut request =
+            Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
+        if set.is_none() {
+            request.ext.push(MARK_FIELD, "true");
+        }
+        let index = self.model.get().deletions.len();
+        self.model.get().deletions.push(Deletion {
+            topic,
+            set,
+            attempt: Attempt::begin(),
+        });
+        let outcome = self.client.call(request).await.outcome();
+        let deletion = &mut self.model.get().deletions[index];
+        deletion.attempt.end(outcome);
+        self.client.note(format!("{deletion:?}"));
+        Some(())
+    }
+
+    pub(super) async fn send_any(mut self) -> Option<()> {
+        let topic = self.client.rng.choice(Vec::from_iter(all_topics()))?;
+        self.send(topic).await
+    }
+
+    pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
+        let (set, term) = (self.client.scenario.name, self.term());
+        let number = self.model.get().messages.len();
+        self.model.get().messages.push(Message {
+            topic,
+            set,
+            attempt: Attempt::begin(),
+            horizon_ms: 0,
+            log_offset: 0,
+        });
+        let answer = self.client.call(send_request(topic, number)).await;
+        let outcome = answer.outcome();
+        self.client
+            .note(format!("message {number} to {topic} is {outcome:?}"));
+        self.model.get().messages[number].attempt.end(outcome);
+        let answer = answer.0?;
+        // A former master passes sends on to one with another horizon.
+        let term = term.filter(|_| !answer.ext.contains(FORWARDED));
+        let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
+        self.model.get().messages[number].horizon_ms = horizon_ms;
+        if answer.remark().contains("is draining") {
+            self.check(Setting::Drained(set), Setting::PRESENT, term);
+        }
+        (outcome == Outcome::Acknowledged).then_some(())?;
+        self.check(Setting::Drained(set), Setting::ABSENT, term);
+        let header: SendMessageResponse<'_> = answer.header().unwrap();
+        self.model.get().messages[number].log_offset =
+            header.msg_id.parse::<OffsetId>().unwrap().physical_offset;
+        Some(())
+    }
+
+    /// Gives [`GROUP`] the offset 1.
+    pub(super) async fn consume_first_message(&self) -> Option<()> {
+        self.send(LASTING).await?;
+        let reader = Reader {
+            group: GROUP,
+            topic: LASTING,
+            queue_id: 0,
+        };
+        self.client.call(reader.commit(1)).await.ok().map(drop)
+    }
+
+    pub(super) async fn check_offset(&self) -> Option<()> {
+        let query = QueryConsumerOffsetRequest {
+            consumer_group: GROUP,
+            topic: LASTING,
+            ..Default::default()
+        };
+        let answer = self
+            .client
+            .ask(request::QUERY_CONSUMER_OFFSET, &query)
+            .await
+            .0?;
+        [response::SUCCESS, response::QUERY_NOT_FOUND]
+            .contains(&answer.code)
+            .then_some(())?;
+        assert_eq!(answer.ext.get("offset"), Some("1"), "the offset of {GROUP}");
+        Some(())
+    }
+
+    pub(super) async fn check_messages(&mut self) -> Option<()> {
+        let mut found = BTreeSet::new();
+        for topic in all_topics() {
+            let reader = Reader {
+                group: INSPECTOR,
+                topic,
+                queue_id: 0,
+            };
+            let mut next = Some(0);
+            while let Some(offset) = next {
+                let pulled = self
+                    .client
+                    .pull_at(reader, offset, Manner::Thorough)
+                    .await?;
+                found.extend(pulled.records.iter().map(number_of));
+                next = pulled.has_more.then_some(pulled.next_offset);
+            }
+        }
+        let expired_below = self.client.model.get().expiry.log_offset;
+        let model = self.model.get();
+        for (number, message) in model.messages.iter().enumerate() {
+            if found.contains(&number) {
+                assert!(
+                    !model.must_be_gone(message),
+                    "message {number} outlives its topic: {message:?}"
+                );
+            } else if message.set == self.client.scenario.name
+                && message.log_offset >= expired_below
+            {
+                assert!(
+                    !model.must_keep(message),
+                    "message {number} is lost: {message:?}"
+                );
+            }
+        }
+        Some(())
+    }
+}
