@@ -14,6 +14,8 @@ pub mod archive;
 #[doc(hidden)]
 pub mod bare_grpc;
 #[doc(hidden)]
+pub mod catalog;
+#[doc(hidden)]
 pub mod cold;
 #[doc(hidden)]
 pub mod consume;
@@ -40,6 +42,7 @@ mod noise;
 pub mod numbered;
 #[doc(hidden)]
 pub mod options;
+pub mod ordered;
 mod output;
 #[doc(hidden)]
 pub mod pairs;

@@ -48,6 +48,8 @@ pub enum Mode {
     Dedup(DedupOptions),
     /// Sends numbered messages with the client crate, up to each number in the input, for tests/interop/dedup.sh.
     Numbered(NumberedOptions),
+    /// Sends and consumes ordered messages with the client crate, for tests/interop/scaling.sh.
+    Ordered(OrderedOptions),
     /// Measures a filter server with a broker.
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave has all.
@@ -62,6 +64,8 @@ pub enum Mode {
     Proxy(ProxyOptions),
     /// Measures quotas: how exact they are, an account beside one that floods, and what they cost.
     Quotas(QuotasOptions),
+    /// Measures a large cluster with and without a catalog: the start of a new set, a failover, and sends.
+    Catalog(CatalogOptions),
 }
 
 /// Options of `append-echo`.
@@ -87,6 +91,32 @@ pub struct BareGrpcOptions {
     /// The address to listen on. Port 0 means a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub(crate) listen: SocketAddr,
+}
+
+/// Options of `catalog`.
+#[derive(Debug, Args)]
+pub struct CatalogOptions {
+    /// The folder with the programs mqnamesrv, mqbroker and mqadmin.
+    #[arg(long)]
+    pub(crate) programs: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// Number of broker sets.
+    #[arg(long, default_value_t = 20)]
+    pub(crate) sets: u16,
+    /// Number of topics. Every set has all of them.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) topics: u32,
+    /// How many masters are killed without a catalog, and again with one.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) failovers: u16,
+    /// How often a new set is started and sent to, with and without a catalog.
+    #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
+    /// Length of each measured run of sends.
+    #[arg(long, default_value = "1", value_parser = seconds)]
+    pub(crate) seconds: Duration,
 }
 
 /// Options of `dedup`.
@@ -124,6 +154,15 @@ pub struct NumberedOptions {
     /// Messages that wait for their answers at one time.
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) in_flight: u16,
+}
+
+/// Options of `ordered`.
+#[derive(Debug, Args)]
+pub struct OrderedOptions {
+    /// The name servers.
+    pub(crate) namesrv: String,
+    /// The topic.
+    pub(crate) topic: String,
 }
 
 /// Options of `archive`.

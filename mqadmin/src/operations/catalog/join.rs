@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::accounts::UserDeletions;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
 use minimq_protocol::internal::catalog::sets::{Join, SetSettings, Standing};
@@ -41,18 +42,28 @@ pub(super) fn values_of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Val
         .collect()
 }
 
+pub(super) fn unchecked_broker(who: &str) -> String {
+    format!("{who} was not reached. It must run mini-MQ 0.1.4 or later when it returns")
+}
+
 impl Candidate {
     /// `members` are the registered brokers of the set. `None` if none of them is a master.
     pub(crate) async fn read(cx: &Context, members: &[Place]) -> Result<Option<Self>, Failure> {
-        for Place { broker, addr, .. } in members {
+        for Place {
+            broker, id, addr, ..
+        } in members
+        {
             match cx.admin.catalog_standing(addr).await {
                 Err(error) if is_foreign(&error) => {
                     return Err(Failure::Refused(format!(
                         "{broker} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
-                answer => answer?,
-            };
+                Err(error) if error.code().is_none() && *id != 0 => cx
+                    .reach
+                    .warn(unchecked_broker(&format!("{broker} ({id}) at {addr}"))),
+                answer => drop(answer?),
+            }
         }
         let Some(master) = members.iter().find(|place| place.id == 0) else {
             return Ok(None);
@@ -250,6 +261,12 @@ fn carry_over(
                 None => drop(topic.sets.remove(set.name)),
             }
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
+        }
+        if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
+            // Sets notice the deletion of a user by this entry.
+            let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
+            deletions.count += 1;
+            edits.set("", &deletions);
         }
         edits.values.insert(key.clone(), value);
     }
