@@ -7,11 +7,11 @@ use minimq_namesrv::internal::LocalCatalogs;
 use crate::simulation::network::CLIENTS;
 use crate::simulation::{note, now_ms};
 
-use super::Run;
 use super::model::{Loss, NEVER_MS};
+use super::{DELETE, Run, SETS};
 
 /// It can outlast a broker's wait for the catalog, and the grace of a mark.
-const MAX_OUTAGE_MS: i64 = 15_000;
+const MAX_OUTAGE_MS: i64 = 20_000;
 
 pub(super) type Fault = fn(&mut Run);
 
@@ -51,6 +51,7 @@ fn stop_set(run: &mut Run) {
     }
 }
 
+/// The other set deletes a topic, for which this one goes on taking messages.
 fn cut_off_set(run: &mut Run) {
     let set = run.any_set();
     let what = format!(
@@ -68,10 +69,13 @@ fn cut_off_set(run: &mut Run) {
         .leader
         .cut_off_until_ms
         .extend(nodes);
+    let other = (set + 1) % SETS;
+    let host = run.world.routed_host(other);
+    run.start(other, host, DELETE);
 }
 
 fn lose_leader(run: &mut Run) {
-    let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 3);
+    let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 4);
     let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
     run.world
         .network

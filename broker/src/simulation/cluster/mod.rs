@@ -54,14 +54,15 @@ impl Operator {
 type Work = fn(Operator) -> BoxFuture<'static, Option<()>>;
 
 const READ: Work = |operator| async move { operator.read_all().await.map(drop) }.boxed();
-const SEND: Work = |operator| operator.send_any().boxed();
+const SEND: Work = |operator| operator.send_to_all().boxed();
+const DELETE: Work = |operator| operator.delete_topic().boxed();
 /// Each with the mean number of ticks between two of its starts.
 const WORK: [(Work, u32); 7] = [
     (READ, 6),
-    (SEND, 4),
+    (SEND, 10),
     (|operator| operator.change_any().boxed(), 6),
     (|operator| operator.create_topic().boxed(), 20),
-    (|operator| operator.delete_topic().boxed(), 50),
+    (DELETE, 80),
     (|operator| operator.delete_filter().boxed(), 40),
     (|operator| operator.drain_or_resume().boxed(), 30),
 ];

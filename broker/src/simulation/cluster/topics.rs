@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, QueryConsumerOffsetRequest, SendMessageRequest, SendMessageRequestV2,
@@ -98,9 +99,9 @@ impl Operator {
         Some(())
     }
 
-    pub(super) async fn send_any(mut self) -> Option<()> {
-        let topic = self.client.rng.choice(Vec::from_iter(all_topics()))?;
-        self.send(topic).await
+    pub(super) async fn send_to_all(self) -> Option<()> {
+        let sends = Vec::from_iter(all_topics().map(|topic| self.send(topic)));
+        join_all(sends).await.into_iter().collect()
     }
 
     pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
