@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use minimq_protocol::body::{FullTopicTable, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
+use crate::base::Mutex;
 use crate::state::{CatalogCopy, system_topics};
 
 use super::Log;
@@ -40,7 +41,9 @@ pub(crate) struct TermPhase {
 
 pub(crate) struct CatchUp {
     copy: Arc<CatalogCopy>,
-    state: watch::Sender<TermPhase>,
+    state: Mutex<TermPhase>,
+    /// Wakes held requests in the order of their arrival. A `watch` would shuffle them.
+    changed: Notify,
     /// This and the next repeat the phase for the paths of messages, which take no lock for it.
     serves: AtomicBool,
     is_current: AtomicBool,
@@ -70,10 +73,11 @@ impl CatchUp {
     pub(super) fn new(copy: Arc<CatalogCopy>) -> Self {
         let catch_up = Self {
             copy,
-            state: watch::Sender::new(TermPhase {
+            state: Mutex::new(TermPhase {
                 term: 0,
                 phase: Phase::Current,
             }),
+            changed: Notify::new(),
             serves: true.into(),
             is_current: true.into(),
             is_announced: false.into(),
@@ -99,18 +103,18 @@ impl CatchUp {
     }
 
     pub(crate) fn state(&self) -> TermPhase {
-        *self.state.borrow()
+        *self.state.lock()
     }
 
     pub(crate) async fn until(&self, is_reached: impl Fn(&TermPhase) -> bool) -> TermPhase {
-        let reached = self
-            .state
-            .subscribe()
-            .wait_for(is_reached)
-            .await
-            .map(|state| *state);
-        // `self` owns the sender, so the wait cannot fail.
-        reached.unwrap_or_else(|_| self.state())
+        loop {
+            let changed = self.changed.notified();
+            let state = self.state();
+            if is_reached(&state) {
+                return state;
+            }
+            changed.await;
+        }
     }
 
     /// Whether the catalog has taken a topic away from this set, which only keeps its messages.
@@ -166,13 +170,14 @@ impl CatchUp {
     }
 
     fn change(&self, edit: impl FnOnce(&mut TermPhase)) {
-        self.state.send_if_modified(|state| {
-            let before = *state;
-            edit(state);
-            self.is_current
-                .store(state.phase == Phase::Current, Ordering::Release);
-            self.serves.store(state.phase.serves(), Ordering::Release);
-            *state != before
-        });
+        let mut state = self.state.lock();
+        let before = *state;
+        edit(&mut state);
+        self.is_current
+            .store(state.phase == Phase::Current, Ordering::Release);
+        self.serves.store(state.phase.serves(), Ordering::Release);
+        if *state != before {
+            self.changed.notify_waiters();
+        }
     }
 }
