@@ -114,8 +114,11 @@ fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
             thread::spawn(move || {
                 while let Some(frame) = frame(&mut stream) {
                     let request = minimq_protocol::frame::parse(Bytes::from(frame)).unwrap();
-                    // This comes from the real broker, not from the tool.
-                    if request.code == request::GET_DEPLOYED_FILTERS {
+                    // These come from the real broker, not from the tool.
+                    if matches!(
+                        request.code,
+                        request::GET_DEPLOYED_FILTERS | request::GET_ALL_CONSUMER_OFFSET
+                    ) {
                         continue;
                     }
                     let mut now = waiting.now.lock().unwrap();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_protocol::body::BrokerData;
+use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 use tokio::task::JoinError;
 use tokio::time::Instant;
@@ -153,6 +154,13 @@ impl Survey<'_> {
             set.addresses = route.broker_addrs;
             set.last_listed = Instant::now();
         }
+        let catalog = &self.asker.broker.log.tables().catalog;
+        let is_retired = |name: &str| {
+            catalog
+                .set(name)
+                .is_some_and(|set| set.state == SetState::Retired)
+        };
+        sets.retain(|name, set| !set.addresses.is_empty() || !is_retired(name));
         true
     }
 
