@@ -54,6 +54,8 @@ pub(super) struct Node {
     runtime: Handle,
     /// What serves each connection, until that ends. A runtime would drop them in an order that differs from run to run.
     connections: Vec<Shared<Option<BoxFuture<'static, ()>>>>,
+    /// What serves its slaves. They are polled together, since a `watch` wakes tasks in a random order.
+    feeds: Shared<Vec<BoxFuture<'static, ()>>>,
 }
 
 impl Node {
@@ -62,6 +64,7 @@ impl Node {
             broker,
             runtime: Handle::current(),
             connections: Vec::new(),
+            feeds: Shared::new(Vec::new()),
         }
     }
 
@@ -83,8 +86,20 @@ impl Node {
         near
     }
 
+    fn add_feed(&self, feed: BoxFuture<'static, ()>) {
+        let feeds = self.feeds.clone();
+        feeds.get().push(feed);
+        self.runtime.spawn(std::future::poll_fn(move |cx| {
+            feeds
+                .get()
+                .retain_mut(|feed| feed.poll_unpin(cx).is_pending());
+            Poll::<()>::Pending
+        }));
+    }
+
     pub(super) fn close(self) {
         let _entered = self.runtime.enter();
+        self.feeds.get().clear();
         for serving in &self.connections {
             serving.get().take();
         }
@@ -275,13 +290,13 @@ fn no_answer() -> PeerError {
 }
 
 impl SimulatedPeers {
-    fn broker_at(&self, address: &str) -> Option<(Arc<Broker>, Handle)> {
+    fn broker_at(&self, address: &str) -> Option<Arc<Broker>> {
         let network = self.network.get();
         let other = number_in(address);
         let node = network.nodes[other]
             .as_ref()
             .filter(|_| network.reaches(self.own, other))?;
-        Some((node.broker.clone(), node.runtime.clone()))
+        Some(node.broker.clone())
     }
 
     fn if_reached<T: Send + 'static>(&self, broker: Target<'_>, call: Call<T>) -> Call<T> {
@@ -409,7 +424,7 @@ impl Peers for SimulatedPeers {
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
-        let Some((master, runtime)) = self.broker_at(address) else {
+        let Some(master) = self.broker_at(address) else {
             return Box::pin(std::future::ready(Err(
                 io::ErrorKind::ConnectionRefused.into()
             )));
@@ -430,18 +445,20 @@ impl Peers for SimulatedPeers {
         let peer = ([127, 0, 0, 1 + self.own as u8], port).into();
         let opened = std::future::ready(Ok(link(far)));
         let eviction = UnidentifiedConnections::default().add();
-        runtime.spawn(
-            master
-                .replication
-                .clone()
-                .feed(opened, peer, Arc::default(), eviction),
-        );
+        let feed = master
+            .replication
+            .clone()
+            .feed(opened, peer, Arc::default(), eviction);
+        self.network.get().nodes[number_in(address)]
+            .as_ref()
+            .unwrap()
+            .add_feed(feed.boxed());
         Box::pin(std::future::ready(Ok(link(near))))
     }
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
         let broker = self.broker_at(broker.address);
-        let bytes = broker.and_then(|(broker, _)| read_bytes(&broker.store, range).ok()?);
+        let bytes = broker.and_then(|broker| read_bytes(&broker.store, range).ok()?);
         at_once(bytes.ok_or_else(no_answer))
     }
 }

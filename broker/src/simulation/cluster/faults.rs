@@ -51,7 +51,6 @@ fn stop_set(run: &mut Run) {
     }
 }
 
-/// The other set deletes a topic, for which this one goes on taking messages.
 fn cut_off_set(run: &mut Run) {
     let set = run.any_set();
     let what = format!(
@@ -59,6 +58,11 @@ fn cut_off_set(run: &mut Run) {
         run.world.sets[set].scenario.name
     );
     let until_ms = begin_outage(run, &what, MAX_OUTAGE_MS);
+    cut_off_until(run, set, until_ms);
+}
+
+/// The other set deletes a topic, for which this one goes on taking messages.
+pub(super) fn cut_off_until(run: &mut Run, set: usize, until_ms: i64) {
     let nodes = run.world.sets[set]
         .hosts
         .iter()

@@ -27,7 +27,7 @@ use super::scenario::Scenario;
 use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
 use super::{Shared, note, now_ms};
 
-use model::{ClusterModel, NEVER_MS, Term};
+use model::{ClusterModel, MARK_GRACE_MS, NEVER_MS, Term};
 use settings::Setting;
 
 const SETS: usize = 2;
@@ -90,6 +90,9 @@ pub(super) fn run(world: World) {
     run.set_up();
     run.work_among_faults();
     run.mend();
+    run.check_settings();
+    run.check_topics();
+    run.miss_deletion();
     run.check_settings();
     run.check_topics();
 }
@@ -246,6 +249,20 @@ impl Run {
             });
             self.world.sets[set].check_snapshot();
         }
+    }
+
+    /// Among the other faults, a set is rarely cut off for longer than a mark's grace, and later deletions hide what it has done then.
+    fn miss_deletion(&mut self) {
+        let set = self.any_set();
+        faults::cut_off_until(self, set, NEVER_MS);
+        let until_ms = now_ms() + MARK_GRACE_MS + 2_000;
+        self.until("the end of the grace", |_| {
+            (now_ms() >= until_ms).then_some(())
+        });
+        let host = self.world.routed_host(set);
+        self.start(set, host, SEND);
+        self.tick();
+        self.mend();
     }
 
     fn one_in(&mut self, count: u32) -> bool {

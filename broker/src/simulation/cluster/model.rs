@@ -14,7 +14,7 @@ const OBEYS_WITHIN_MS: i64 = 1_000;
 /// The default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
 /// A mark also deletes what a set has stored within this time after it.
-const MARK_GRACE_MS: i64 = 10_000;
+pub(super) const MARK_GRACE_MS: i64 = 10_000;
 /// Later than any run, with room for sums.
 pub(super) const NEVER_MS: i64 = i64::MAX / 2;
 
