@@ -602,9 +602,18 @@ async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
                 .as_deref()
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
             cx.admin.set_order_config(topic, conf, true).await?;
+            let stored = cx.admin.order_config(topic).await?;
+            let difference = stored
+                .filter(|stored| !cx.dry_run && stored != conf)
+                .map(|stored| {
+                    format!(
+                        "{stored} was stored, because draining and retired sets take no messages"
+                    )
+                });
             Ok(Report::done(format!(
                 "update orderConf success. topic=[{topic}], orderConf=[{conf}]"
-            )))
+            ))
+            .missing(difference))
         }
         Method::Delete => {
             cx.admin.delete_order_config(topic).await?;

@@ -2,11 +2,12 @@
 //!
 //! * `state`: the maps, and the commands that change them · `rules`: which requests become commands
 //! * `server`: answers requests at the leader · `updates`: what readers get · `followers`: what broker sets have applied
-//! * `local`: the same server without Raft, for simulations
+//! * `local`: the same server without Raft, for simulations · `inactive_sets`: the only values that a name server reads
 //!
 //! `consensus` replicates the commands.
 
 mod followers;
+mod inactive_sets;
 mod local;
 mod rules;
 mod server;

@@ -94,6 +94,11 @@ impl Consensus {
         clusters
     }
 
+    /// The catalogs as far as this name server has applied them.
+    pub(crate) fn applied_catalogs(&self) -> Catalogs {
+        self.catalogs().borrow().clone()
+    }
+
     /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.
     pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
         loop {

@@ -1,5 +1,7 @@
 //! KV configuration: 100, 101, 102, 219, and 217, 218 by value (`KVConfigManager` of RocketMQ 4.9.8).
 
+use std::collections::BTreeSet;
+
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     DeleteKVConfigRequest, GetKVConfigRequest, GetKVConfigResponse, GetKVListByNamespaceRequest,
@@ -28,19 +30,46 @@ impl State {
             } => Refusal::error("namespace or key is null"),
             error => error.into(),
         })?;
-        if header.namespace == ORDER_TOPIC_CONFIG {
+        let value = if header.namespace == ORDER_TOPIC_CONFIG {
             check_order(header.value)?;
-        }
+            &self.without_inactive_sets(header.key, header.value)?
+        } else {
+            header.value
+        };
         self.kv
-            .put(header.namespace, header.key, header.value)
+            .put(header.namespace, header.key, value)
             .map_err(not_stored)?;
         tracing::info!(
             "KV configuration: {} {} set to {}",
             header.namespace,
             header.key,
-            header.value
+            value
         );
         Ok(done(request))
+    }
+
+    /// The stock `updateTopic -c -o true` names every set of the cluster, in an order of its own.
+    fn without_inactive_sets(&self, topic: &str, order: &str) -> Result<String, Refusal> {
+        let catalogs = self.catalogs();
+        let closed = catalogs.sets_closed_to(topic);
+        let (dropped, kept): (Vec<_>, Vec<_>) = order.split_terminator(';').partition(|part| {
+            part.split_once(':')
+                .is_some_and(|(set, _)| closed.contains(set))
+        });
+        if dropped.is_empty() {
+            return Ok(order.to_owned());
+        }
+        if kept.is_empty() {
+            return Err(Refusal::error(
+                "all sets of the order configuration are draining or retired: name an active one",
+            ));
+        }
+        // The same parts in another order would move keys.
+        let has_same_parts = |old: &String| {
+            BTreeSet::from_iter(old.split_terminator(';')) == kept.iter().copied().collect()
+        };
+        let old = self.kv.get(ORDER_TOPIC_CONFIG, topic);
+        Ok(old.filter(has_same_parts).unwrap_or_else(|| kept.join(";")))
     }
 
     pub(super) fn get_kv(&self, request: &Command) -> Answered {

@@ -230,6 +230,13 @@ impl State {
         Some(answer)
     }
 
+    fn catalogs(&self) -> catalog::Catalogs {
+        self.consensus
+            .as_deref()
+            .map(Consensus::applied_catalogs)
+            .unwrap_or_default()
+    }
+
     fn clusters_with_catalog(&self) -> BTreeSet<String> {
         self.consensus
             .as_deref()
@@ -244,7 +251,8 @@ impl State {
             request::UNREGISTER_BROKER => self.unregister(request, connection, patience),
             request::QUERY_DATA_VERSION => self.query_data_version(request, patience),
             request::GET_BROKER_CLUSTER_INFO => Ok(catalog::announce(
-                self.cluster_info(request),
+                self.catalogs()
+                    .announce_inactive_sets(self.cluster_info(request)),
                 self.clusters_with_catalog(),
             )),
             request::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_permission(request, patience),

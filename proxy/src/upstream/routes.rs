@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::catalog::map::announces_inactive_set;
 use minimq_protocol::{Command, perm};
 use minimq_remoting::internal::call_in_turn;
 use minimq_remoting::{Client, ClientConfig, ClientTls, TlsError};
@@ -244,8 +245,27 @@ impl Routes {
                 .collect();
             route.brokers.extend(away);
         }
+        self.close_inactive_sets(&mut route).await?;
         route.brokers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(route)
+    }
+
+    /// A set without a master cannot register that it was drained, and its message groups would keep waiting for it.
+    async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
+        let is_awaited = |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
+        if route.brokers.iter().any(is_awaited) {
+            let answer = self
+                .ask(Command::request(request::GET_BROKER_CLUSTER_INFO))
+                .await?;
+            for broker in &mut route.brokers {
+                if is_awaited(broker)
+                    && announces_inactive_set(&answer, &broker.cluster, &broker.name)
+                {
+                    broker.write_queues = 0;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn cluster(&self) -> Result<ClusterInfo> {

@@ -24,6 +24,8 @@ pub const ABSENT: i64 = 0;
 /// An ext field in every name server's answers to 103 and 106: the clusters that have a catalog, separated by `,`. It is
 /// absent if there is none.
 pub const CATALOGS_FIELD: &str = "catalogs";
+/// An ext field in the answers to 106: the sets that are draining or retired, as `CLUSTER:SET` and separated by `,`.
+pub const INACTIVE_SETS_FIELD: &str = "inactiveSets";
 
 /// What an entry needs beside its key and value: a revision and punctuation.
 const ENTRY_OVERHEAD: usize = 32;
@@ -34,6 +36,13 @@ const REASON_FIELD: &str = "catalogRefusal";
 pub fn announces_catalog(answer: &Command, cluster: &str) -> bool {
     let clusters = answer.ext.get(CATALOGS_FIELD);
     clusters.is_some_and(|clusters| clusters.split(',').any(|name| name == cluster))
+}
+
+/// Whether an answer names this set in [`INACTIVE_SETS_FIELD`].
+pub fn announces_inactive_set(answer: &Command, cluster: &str, set: &str) -> bool {
+    let sets = answer.ext.get(INACTIVE_SETS_FIELD).unwrap_or_default();
+    sets.split(',')
+        .any(|name| name.rsplit_once(':') == Some((cluster, set)))
 }
 
 /// The size of an entry in the name servers' snapshot, which is JSON.
