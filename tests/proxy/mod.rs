@@ -11,6 +11,7 @@ mod failures;
 mod inner;
 mod layers;
 mod limits;
+mod lost_sets;
 mod memory;
 mod missing_groups;
 mod namespaces;

@@ -5,6 +5,7 @@ pub(crate) mod access;
 mod admin;
 mod archive;
 mod assignment;
+mod broadcasters;
 mod catching_up;
 mod clients;
 mod cluster;

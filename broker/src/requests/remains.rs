@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::body::MessageQueue;
 use minimq_protocol::internal::remains::{Remainder, Remains, RemainsKind, RemainsQuery};
 use minimq_protocol::{Command, name};
 
@@ -13,6 +14,7 @@ use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 use crate::waiting::Census;
 
+use super::broadcasters::Broadcasters;
 use super::context::{Handled, success};
 
 /// How long a count waits until the queues have the messages that were stored before it.
@@ -30,11 +32,16 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut topics = query.first_queues.unwrap_or_else(|| all_topics(broker));
     let mut counter = Counter {
         broker,
+        broadcasters: Broadcasters::ask(broker, |topic| topics.contains_key(topic)),
+        stored_queues: if query.with_removed_queues {
+            broker.store.log_store().queue_counts()
+        } else {
+            BTreeMap::new()
+        },
         items: Vec::new(),
     };
     if query.only_lag {
         counter.unconsumed(&topics);
-        counter.items.retain(|item| item.group.is_some());
     } else {
         topics.extend(topics_of_receivers(broker, &topics));
         let is_wanted = |topic: &str, queue_id| {
@@ -60,8 +67,10 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
             );
         }
     }
+    topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
     Ok(success(request).with_body(
         Remains {
+            broadcast_topics: topics.into_keys().collect(),
             items: counter.items,
         }
         .to_wire(),
@@ -106,6 +115,9 @@ fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
 
 struct Counter<'b> {
     broker: &'b Broker,
+    broadcasters: Broadcasters,
+    /// By topic, the number of queues that count even if the topic has fewer now.
+    stored_queues: BTreeMap<String, i32>,
     items: Vec<Remainder>,
 }
 
@@ -123,6 +135,7 @@ impl Counter<'_> {
                 continue;
             }
             let mut groups = self.broker.positions.consumers_of(topic);
+            groups.extend(self.broadcasters.groups_of(topic).cloned());
             groups.retain(|group| !name::is_system_group(group));
             groups.sort();
             groups.dedup();
@@ -169,7 +182,13 @@ impl Counter<'_> {
                         in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
                     received.waiting + undispatched
                 }
-                None => end - positions.position(group, topic, queue.id).max(start),
+                None => {
+                    let named = MessageQueue::new(topic, &self.broker.identity.name, queue.id);
+                    let reported = self.broadcasters.position(group, &named);
+                    let position =
+                        reported.unwrap_or_else(|| positions.position(group, topic, queue.id));
+                    end - position.max(start)
+                }
             };
             if waiting > 0 {
                 lag.count += waiting;
@@ -230,7 +249,8 @@ impl Counter<'_> {
         let Broker { store, topics, .. } = self.broker;
         let count = topics
             .get(topic)
-            .map_or(0, |topic| topic.read_queue_nums.max(topic.write_queue_nums));
+            .map_or(0, |topic| topic.read_queue_nums.max(topic.write_queue_nums))
+            .max(self.stored_queues.get(topic).copied().unwrap_or(0));
         let queue = |id| {
             // The log also knows the messages that are not in their queue yet.
             let end = store.log_store().next_queue_offset(topic, id).get();

@@ -2,7 +2,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
+use minimq_protocol::internal::remains::{Remains, RemainsQuery};
 
 use super::{Admin, body};
 use crate::error::Result;
@@ -10,13 +10,12 @@ use crate::error::Result;
 impl Admin {
     /// What would be lost without this master's set, or without some of its queues (31125).
     #[doc(hidden)]
-    pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Vec<Remainder>> {
+    pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Remains> {
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());
-        Ok(body(
+        body(
             addr,
             &self.call_long(addr, request).await?,
             Remains::from_json,
-        )?
-        .items)
+        )
     }
 }

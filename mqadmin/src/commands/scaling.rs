@@ -68,7 +68,7 @@ struct ResizeArgs {
     #[arg(long)]
     ordered: bool,
     /// Undoes a resize while its topic is paused
-    #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group"])]
+    #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread"])]
     abort: bool,
     #[command(flatten)]
     scaling: ScalingArgs,
@@ -78,8 +78,25 @@ struct ResizeArgs {
 struct SetArgs {
     /// The name of a set
     set: String,
+    /// Pauses this topic even if nothing shows that it is ordered; may be repeated
+    #[arg(long, value_name = "TOPIC")]
+    ordered: Vec<String>,
     #[command(flatten)]
     scaling: ScalingArgs,
+}
+
+impl SetArgs {
+    async fn begin<'c>(&'c self, cx: &'c Context) -> Result<Session<'c>, Failure> {
+        if self.scaling.without.contains(&self.set) {
+            return Err(Failure::Usage(format!(
+                "--without is for other sets: if this one is lost for good, run `mqadmin broker retire {} --abandon all`",
+                self.set
+            )));
+        }
+        let mut session = Session::begin(cx, &self.scaling).await?;
+        session.ordered_topics = &self.ordered;
+        Ok(session)
+    }
 }
 
 #[derive(Args)]
@@ -132,7 +149,7 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
 }
 
 async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
-    let session = Session::begin(cx, &args.scaling).await?;
+    let session = args.begin(cx).await?;
     let moves = drain::turn(&session, &args.set, direction).await?;
     let report = headline(cx, "set", &args.set, direction.state().as_str())
         .section("topics", moves_table(&moves));
@@ -146,8 +163,8 @@ async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
 }
 
 async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
-    let SetArgs { set, scaling } = &args.target;
-    let session = Session::begin(cx, scaling).await?;
+    let set = &args.target.set;
+    let session = args.target.begin(cx).await?;
     let abandoned = retire::retire(session, set, &args.abandon.clone().unwrap_or_default()).await?;
     let table = remains_table(&abandoned);
     let table = if abandoned.is_empty() {
@@ -169,12 +186,13 @@ pub(super) async fn describe_set(cx: &Context, report: Report, master: &Place) -
     };
     let state = Report::new(json!(entry.state.as_str()))
         .line(format!("Set {} is {}.", master.broker, entry.state));
-    let remains = cx
-        .admin
-        .count_remains(&master.addr, &RemainsQuery::default())
-        .await;
+    let query = RemainsQuery {
+        with_removed_queues: entry.state == SetState::Retired,
+        ..RemainsQuery::default()
+    };
+    let remains = cx.admin.count_remains(&master.addr, &query).await;
     let left = match remains.map_err(Failure::from) {
-        Ok(items) => remains_table(&items),
+        Ok(remains) => remains_table(&remains.items),
         Err(failure) if failure.is_denied() => {
             Report::default().line("Only an admin account sees what is left.")
         }

@@ -12,6 +12,8 @@ body! {
         first_queues: Option<BTreeMap<String, i32>> = "firstQueues";
         /// Leaves out all but the groups' lag and messages in flight, which are cheap to count.
         only_lag: bool = "onlyLag";
+        /// Also counts the queues that their topics no longer have.
+        with_removed_queues: bool = "withRemovedQueues";
     }
 }
 
@@ -62,6 +64,8 @@ body! {
     /// Answer to COUNT_REMAINS.
     #[derive(Eq)]
     pub struct Remains: Standard, large {
+        /// The counted topics that have a running group which broadcasts.
+        broadcast_topics: Vec<String> = "broadcastTopics";
         /// Empty if nothing is left.
         items: Vec<Remainder> = "items";
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::code::request;
 use minimq_protocol::{Command, OffsetId};
+use minimq_testkit::Program;
 
-use super::{AT_ONCE, REFUSED, UNREACHED, USAGE, WAIT};
+use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, WAIT};
 use crate::catalog::fixture::{Setup, TestCluster};
 
 fn log_offset(stored: &Command) -> String {
@@ -54,7 +55,9 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.ok("topic create Both --queues 2");
     cluster.ok("topic create Orders --queues 2 --set order=true -b broker-a");
     cluster.stores("a", "FirstUse", 0, &[]);
-    cluster.ok("broker drain broker-a --dry-run");
+    let plan = cluster.json("broker drain broker-a --ordered Both --dry-run");
+    assert_eq!(plan["topics"][0]["topic"], "Both");
+    cluster.fails_with("broker drain broker-a --ordered Boht", NOT_FOUND, "Boht");
     cluster.fails_with("broker retire broker-a", REFUSED, "broker drain broker-a");
 
     cluster.switching("broker drain broker-a").kill();
@@ -72,7 +75,12 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.has_queues("Orders", "a:2/2");
     cluster.stores("a", "Orders", 0, &[]);
 
-    cluster.switching("broker drain broker-a").kill();
+    Program::spawn(cluster.command("broker drain broker-a")).says("add --ignore-unread");
+    cluster
+        .switching("broker drain broker-a --ignore-unread")
+        .kill();
+    cluster.ok("group create billing");
+    cluster.commit_billing("a", "Orders", 0, 1);
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
     cluster.fails_with("broker drain broker-b", REFUSED, "no other active set");
     cluster.fails_with("topic resize Both --sets broker-a", REFUSED, "is draining");
@@ -90,8 +98,10 @@ fn a_drain_holds_until_it_is_undone() {
     assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-b:2");
     // A repeat waits only if it has something to mend.
     cluster.ok("broker drain broker-a --route-wait 1h");
-    cluster.ok("updateOrderConf -t Orders -m put -v broker-a:2;broker-b:2");
-    cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+    // The stock `updateTopic -c -o true` ends with this request.
+    let put = "updateOrderConf -t Orders -m put -v broker-a:2";
+    cluster.fails_with(&format!("{put};broker-b:2"), INCOMPLETE, "draining");
+    assert!(cluster.run(put).err.contains("name an active one"));
     assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-b:2");
 
     cluster.switching("broker resume broker-a").kill();
@@ -103,6 +113,7 @@ fn a_drain_holds_until_it_is_undone() {
     );
     cluster.stores("a", "Orders", 0, &[]);
 
+    cluster.commit_billing("a", "Orders", 0, 2);
     cluster.kill("b");
     cluster.has_queues("Orders", "a:2/2");
     cluster.fails_with("broker retire broker-b", UNREACHED, "--abandon all");
@@ -194,6 +205,9 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
 
     // Nothing was deleted.
     cluster.start("a");
+    WAIT.until("the set names what it has", || {
+        left(&cluster).contains("archived=1")
+    });
     cluster.ok("broker resume broker-a");
     cluster.ok("topic resize Kept --sets broker-a,broker-b");
     assert!(left(&cluster).contains("archived=1"));

@@ -1,7 +1,9 @@
 //! `topic resize`, and `broker drain`, `resume`, `describe` and `retire`. `tests/interop/scaling.sh` tries them with stock clients.
 
+mod broadcast;
 mod drain;
 mod load;
+mod lost_sets;
 mod resize;
 
 use minimq_protocol::body::TopicRouteData;

@@ -61,6 +61,9 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
         cluster.json(&format!("topic resize {topic} --queues 3 --dry-run"))["topics"][0]["withPause"]
             == true
     };
+    cluster.ok("topic create Jobs --queues 8 --set message.type=PRIORITY");
+    let warning = cluster.run("topic resize Jobs --queues 4 --dry-run").err;
+    assert!(warning.contains("4 priorities instead of 8"), "{warning}");
     cluster.ok("topic create Locked");
     assert!(!pauses("Logs") && !pauses("Locked"));
     cluster.ok("updateSubGroup -c DefaultCluster -g billing -o true");

@@ -129,6 +129,20 @@ async fn plan(
     direction: Direction,
 ) -> Result<Vec<Move>, Failure> {
     let survey = Survey::take(session).await?;
+    if let Some(topic) = session
+        .ordered_topics
+        .iter()
+        .find(|topic| !survey.topics.contains_key(*topic))
+    {
+        return Err(Failure::NotFound(format!(
+            "no topic {topic}: `mqadmin topic list` shows the topics"
+        )));
+    }
+    if direction == Direction::Drain && session.is_active(set) {
+        session
+            .wait_until_applied(&stopped_stand_ins(session, set, &survey), &[])
+            .await?;
+    }
     let others = survey
         .running
         .iter()
@@ -156,6 +170,22 @@ async fn plan(
         moves.extend(planner.plan(topic, entry)?);
     }
     Ok(moves)
+}
+
+/// The other sets of the topics that only this set can take at the moment.
+fn stopped_stand_ins<'s>(
+    session: &Session<'_>,
+    set: &str,
+    survey: &'s Survey,
+) -> BTreeSet<&'s str> {
+    let mut stopped = BTreeSet::new();
+    for entry in survey.topics.values() {
+        let mut sets = session.write_queues(&entry.sets);
+        if sets.remove(set).is_some() && !sets.keys().any(|other| survey.running.contains(*other)) {
+            stopped.extend(sets.into_keys());
+        }
+    }
+    stopped
 }
 
 struct Planner<'p> {
@@ -272,10 +302,6 @@ async fn take_steps(
     direction: Direction,
     moves: &[Move],
 ) -> Result<(), Failure> {
-    // A set that is lost has no route to wait for.
-    if session.is_lost(set) {
-        set_state(session, set, direction).await?;
-    }
     session.switch(moves).await?;
     set_state(session, set, direction).await?;
     // Each set has a topic of its own name with one queue, which shows whether a name server knows its state.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::internal::catalog::entries::{
     Placement, Placements, Resize, ResizeStep, TopicEntry,
 };
-use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
 
 use super::routes::{KeyMapping, store_order_configs, wait_for_routes};
 use super::session::{Session, not_yet, taken_over};
@@ -77,14 +77,32 @@ impl Move {
 
     /// The target, with the queues that go still readable.
     pub(super) fn switched(&self) -> Placements {
-        let mut placements = self.target().clone();
-        for (set, old) in self.resize.from.iter() {
-            let new = placements
-                .entry(set.clone())
-                .or_insert(Placement { write: 0, ..*old });
-            new.read = new.read.max(old.read);
-        }
-        placements
+        with_readable(self.target(), &self.resize.from)
+    }
+
+    /// The old placements, with the queues that come already readable.
+    fn widened(&self) -> Placements {
+        with_readable(&self.seen.sets, self.target())
+    }
+
+    fn grows(&self) -> bool {
+        self.target()
+            .iter()
+            .any(|(set, new)| new.write > self.seen.sets.get(set).map_or(0, |old| old.write))
+    }
+
+    /// The topic's entry, or the one that it is about to get.
+    fn entry(&self, session: &Session<'_>) -> Result<TopicEntry, Failure> {
+        session
+            .get(&self.topic)?
+            .or_else(|| (!self.has_entry).then(|| self.seen.clone()))
+            .ok_or_else(|| taken_over(&self.topic))
+    }
+
+    /// Whether no other command has changed the placements since this change was planned.
+    fn is_based_on(&self, entry: &TopicEntry) -> bool {
+        entry.resize == self.seen.resize
+            && (entry.sets == self.seen.sets || entry.sets == self.widened())
     }
 
     pub(super) fn shrinks(&self) -> bool {
@@ -121,6 +139,18 @@ impl Move {
     }
 }
 
+/// Adds the queues of `others` for consumers only.
+fn with_readable(placements: &Placements, others: &Placements) -> Placements {
+    let mut placements = placements.clone();
+    for (set, other) in others.iter() {
+        let own = placements
+            .entry(set.clone())
+            .or_insert(Placement { write: 0, ..*other });
+        own.read = own.read.max(other.read);
+    }
+    placements
+}
+
 /// Refuses a topic that another kind of command has paused.
 pub(super) fn busy(topic: &str, resize: &Resize) -> Failure {
     Failure::Refused(match &resize.for_set {
@@ -149,10 +179,14 @@ impl Session<'_> {
     /// Pauses the ordered topics, and gives all topics their new write counts.
     pub(super) async fn switch(&self, moves: &[Move]) -> Result<(), Failure> {
         self.check(moves).await?;
+        self.prepare_broadcasters(moves).await?;
         self.claim(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|one| one.pauses()));
         for one in &paused {
-            report::warn(&format!("sends to {} are paused", one.topic));
+            report::warn(&format!(
+                "sends to {} are paused, and stay so if this command is interrupted",
+                one.topic
+            ));
         }
         let topics = Vec::from_iter(moves.iter().map(|one| one.topic.as_str()));
         self.wait_until_applied(&sets_of(moves), &[]).await?;
@@ -181,7 +215,8 @@ impl Session<'_> {
     pub(super) async fn spread_routes(&self, moves: &[Move]) -> Result<(), Failure> {
         loop {
             self.wait_for_new_routes(moves).await?;
-            self.wait_for_producers().await?;
+            self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
+                .await?;
             // A command that was taken over may have written its order configuration late.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
@@ -202,7 +237,7 @@ impl Session<'_> {
                         Vec::from_iter(paused.extract_if(.., |one| !lagging.contains(&one.topic)));
                     if ready.is_empty() {
                         return not_yet(format!(
-                            "the old queues are not consumed (see --ignore-group): {}",
+                            "the old queues are not consumed (see --ignore-group and --ignore-unread): {}",
                             summary(&lag)
                         ));
                     }
@@ -247,8 +282,51 @@ impl Session<'_> {
             if lag.is_empty() {
                 return Ok(());
             }
+            if lag.iter().all(|item| item.group.is_none()) {
+                return not_yet(format!("no group reads these messages yet, so start one or add --ignore-unread: {}", summary(&lag)));
+            }
             not_yet(format!("stopped groups would hold up the pause, so start them or name them in --ignore-group: {}", summary(&lag)))
         })
+        .await
+    }
+
+    /// A broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while they are empty.
+    async fn prepare_broadcasters(&self, moves: &[Move]) -> Result<(), Failure> {
+        let mut growing = Vec::from_iter(
+            moves
+                .iter()
+                .filter(|one| one.grows() && !one.seen.is_paused()),
+        );
+        let topics = self
+            .until(async || self.unconsumed(&growing).await)
+            .await?
+            .broadcast_topics;
+        growing.retain(|one| topics.contains(&one.topic));
+        if growing.is_empty() {
+            return Ok(());
+        }
+        self.change(&|edits| {
+            for one in &growing {
+                let mut entry = one.entry(self)?;
+                if !one.is_based_on(&entry) {
+                    return Err(taken_over(&one.topic));
+                }
+                replace_placements(&mut entry, &one.widened());
+                edits.set(&one.topic, &entry);
+            }
+            Ok(())
+        })
+        .await?;
+        self.wait_until_applied(
+            &sets_of(moves),
+            &Vec::from_iter(topics.iter().map(String::as_str)),
+        )
+        .await?;
+        // A stock member fetches its route, and rebalances up to 20 s later.
+        self.wait_for_clients(
+            self.args.route_wait.saturating_mul(2),
+            "broadcasting groups to find the new queues",
+        )
         .await
     }
 
@@ -256,12 +334,8 @@ impl Session<'_> {
     async fn claim(&self, moves: &[Move]) -> Result<(), Failure> {
         self.change(&|edits| {
             for one in moves {
-                let current = self
-                    .get::<TopicEntry>(&one.topic)?
-                    .or_else(|| (!one.has_entry).then(|| one.seen.clone()));
-                let current = current.ok_or_else(|| taken_over(&one.topic))?;
+                let current = one.entry(self)?;
                 let mut entry = TopicEntry {
-                    sets: one.seen.sets.clone(),
                     resize: Some(one.resize.clone()),
                     ..current.clone()
                 };
@@ -269,9 +343,7 @@ impl Session<'_> {
                     replace_placements(&mut entry, &one.switched());
                     entry.resize = one.rest();
                 }
-                if current != entry
-                    && (current.sets != one.seen.sets || current.resize != one.seen.resize)
-                {
+                if current != entry && !one.is_based_on(&current) {
                     return Err(taken_over(&one.topic));
                 }
                 edits.set(&one.topic, &entry);
@@ -337,34 +409,36 @@ impl Session<'_> {
         wait_for_routes(self, &routes.collect()).await
     }
 
-    /// The messages that later ones could pass. After an abort, each key has its old queue.
+    /// The messages that later ones could pass.
     async fn lag(&self, moves: &[&Move]) -> Result<Vec<Remainder>, Failure> {
+        let mut lag = self.unconsumed(moves).await?.items;
+        lag.retain(|item| match &item.group {
+            Some(group) => !self.args.ignore_group.contains(group),
+            None => !self.args.ignore_unread,
+        });
+        Ok(lag)
+    }
+
+    /// Asks the sets that had these topics before. An abort needs no answer, because each key gets its old queue.
+    async fn unconsumed(&self, moves: &[&Move]) -> Result<Remains, Failure> {
         let mut by_set = BTreeMap::<&str, BTreeMap<String, i32>>::new();
         for one in moves.iter().filter(|one| !one.aborts()) {
             for set in one.resize.from.keys() {
                 by_set.entry(set).or_default().insert(one.topic.clone(), 0);
             }
         }
-        let mut lag = Vec::new();
+        let mut all = Remains::default();
         for (set, topics) in by_set {
-            lag.extend(
-                self.remains(
-                    set,
-                    &RemainsQuery {
-                        first_queues: Some(topics),
-                        only_lag: true,
-                    },
-                )
-                .await?,
-            );
+            let query = RemainsQuery {
+                first_queues: Some(topics),
+                only_lag: true,
+                ..RemainsQuery::default()
+            };
+            let remains = self.remains(set, &query).await?;
+            all.items.extend(remains.items);
+            all.broadcast_topics.extend(remains.broadcast_topics);
         }
-        lag.retain(|item| {
-            !item
-                .group
-                .as_ref()
-                .is_some_and(|group| self.args.ignore_group.contains(group))
-        });
-        Ok(lag)
+        Ok(all)
     }
 }
 

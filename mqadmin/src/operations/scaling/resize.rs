@@ -11,6 +11,7 @@ use super::session::{Session, not_yet};
 use super::survey::Survey;
 use crate::failure::Failure;
 use crate::queries::remains::summary;
+use crate::report;
 
 /// How long a set that was just started may take to appear in the catalog.
 const NEW_SET_WAIT: Duration = Duration::from_secs(60);
@@ -64,9 +65,25 @@ pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result
     {
         return Err(busy(topic, resize));
     }
+    warn_of_priorities(topic, entry, &to);
     let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
     let pauses = moves_keys && (wanted.is_ordered || survey.is_ordered(topic));
     run(session, Move::new(session, topic, entry, to, pauses)?).await
+}
+
+fn warn_of_priorities(topic: &str, entry: &TopicEntry, to: &Placements) {
+    let count = |sets: &Placements| sets.values().map(|own| own.write).max().unwrap_or(0);
+    let (old, new) = (count(&entry.sets), count(to));
+    if old != new
+        && entry
+            .attributes
+            .get("message.type")
+            .is_some_and(|name| name == "PRIORITY")
+    {
+        report::warn(&format!(
+            "warning: each queue of {topic} is one priority, so it gets {new} priorities instead of {old}"
+        ));
+    }
 }
 
 pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized, Failure> {
@@ -179,6 +196,15 @@ async fn take_steps(session: &Session<'_>, change: &Move) -> Result<Vec<Remainde
 /// Takes the old queues away, or returns what is left in them. It waits only for running groups.
 async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, Failure> {
     let switched = change.switched();
+    if let Some(set) = session
+        .lost_sets
+        .iter()
+        .find(|set| switched.get(*set) != change.target().get(*set))
+    {
+        return Err(Failure::Unreached(format!(
+            "sends go to the new queues, but set {set} cannot tell what is left in its old ones: repeat the command when it is back or retired"
+        )));
+    }
     let remains = session
         .until(async || {
             let mut remains = Vec::new();
@@ -192,10 +218,11 @@ async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, 
                                 set,
                                 &RemainsQuery {
                                     first_queues,
-                                    only_lag: false,
+                                    ..RemainsQuery::default()
                                 },
                             )
-                            .await?,
+                            .await?
+                            .items,
                     );
                 }
             }

@@ -24,7 +24,7 @@ pub(crate) async fn retire(
                 "set {set} has no master that could tell what is left: start it, or give up its messages with --abandon all"
             )));
         }
-        session.lost_set = Some(set.to_owned());
+        session.lost_sets.insert(set.to_owned());
         if !was_retired {
             turn(&session, set, Direction::Drain).await?;
         }
@@ -87,7 +87,7 @@ pub(crate) async fn count(session: &Session<'_>, set: &str) -> Result<Vec<Remain
         .wait_until_applied(&BTreeSet::from([set]), &[])
         .await?;
     session
-        .until(async || session.remains(set, &RemainsQuery::default()).await)
+        .until(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
         .await
 }
 

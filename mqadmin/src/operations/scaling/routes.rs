@@ -100,14 +100,17 @@ pub(super) async fn wait_for_routes(
 ) -> Result<(), Failure> {
     for server in session.until(async || name_servers(session).await).await? {
         for (topic, wanted) in topics {
+            // A lost set is missing from the routes, or a slave keeps its old queues there.
+            let mut wanted = wanted.clone();
+            wanted.retain(|set, _| !session.is_lost(set));
             session
                 .until(async || {
                     let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
                     let route = body_or_default(&server, &ask(session, &server, request).await?, TopicRouteData::from_json)?;
                     let counts = route.queue_datas.iter().map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
                     // Another cluster may have a topic of this name.
-                    let found: WriteQueues<'_> = counts.filter(|(set, count)| *count > 0 && session.set(set).is_ok()).collect();
-                    if found != *wanted {
+                    let found: WriteQueues<'_> = counts.filter(|(set, count)| *count > 0 && session.set(set).is_ok() && !session.is_lost(set)).collect();
+                    if found != wanted {
                         return not_yet(format!("the name server {server} gives {topic} the queues {found:?}, not {wanted:?}"));
                     }
                     Ok(())

@@ -11,7 +11,7 @@ use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placements, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{Read, Reason};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
-use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+use minimq_protocol::internal::remains::{Remains, RemainsQuery};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -33,6 +33,12 @@ pub(crate) struct ScalingArgs {
     /// Does not wait for this group, which may then get messages out of order; may be repeated
     #[arg(long)]
     pub(super) ignore_group: Vec<String>,
+    /// Does not wait for messages in topics that have no group yet, which may then get them out of order
+    #[arg(long)]
+    pub(super) ignore_unread: bool,
+    /// Does not wait for this set, which has no master; later messages may pass those that it has; may be repeated
+    #[arg(long, value_name = "SET")]
+    pub(crate) without: Vec<String>,
     /// The time in which all producers fetch a new route
     #[arg(long, default_value = "35s", value_parser = when::duration)]
     pub(super) route_wait: Duration,
@@ -49,8 +55,10 @@ pub(crate) struct Session<'c> {
     pub(super) owner: i64,
     /// Their topics.
     pub(super) owned: RefCell<BTreeSet<String>>,
-    /// A set that nothing waits for.
-    pub(super) lost_set: Option<String>,
+    /// The sets that nothing waits for.
+    pub(super) lost_sets: BTreeSet<String>,
+    /// The topics that count as ordered even if nothing shows it.
+    pub(crate) ordered_topics: &'c [String],
     client: CatalogClient,
     content: RefCell<Content>,
 }
@@ -73,10 +81,19 @@ impl<'c> Session<'c> {
             cluster,
             owner: RandomState::new().hash_one(()) as i64,
             owned: RefCell::default(),
-            lost_set: None,
+            lost_sets: args.without.iter().cloned().collect(),
+            ordered_topics: &[],
             content: RefCell::default(),
         };
         session.refresh().await?;
+        for set in &args.without {
+            session.set(set)?;
+            if session.masters().await?.contains_key(set) {
+                return Err(Failure::Refused(format!(
+                    "set {set} has a master: leave it out of --without"
+                )));
+            }
+        }
         Ok(session)
     }
 
@@ -212,13 +229,14 @@ impl<'c> Session<'c> {
         }
     }
 
-    pub(super) async fn wait_for_producers(&self) -> Result<(), Failure> {
-        report::warn(&format!(
-            "waiting {:?} for producers to fetch the new routes",
-            self.args.route_wait
-        ));
+    pub(super) async fn wait_for_clients(
+        &self,
+        time: Duration,
+        purpose: &str,
+    ) -> Result<(), Failure> {
+        report::warn(&format!("waiting {} s for {purpose}", time.as_secs()));
         let begun = Instant::now();
-        while let Some(left) = self.args.route_wait.checked_sub(begun.elapsed()) {
+        while let Some(left) = time.checked_sub(begun.elapsed()) {
             tokio::time::sleep(left.min(LONGEST_PAUSE)).await;
             self.refresh().await?;
         }
@@ -236,14 +254,15 @@ impl<'c> Session<'c> {
     }
 
     pub(super) async fn master(&self, set: &str) -> Result<String, Failure> {
-        self.masters()
-            .await?
-            .remove(set)
-            .ok_or_else(|| Failure::Unreached(format!("set {set} has no master")))
+        self.masters().await?.remove(set).ok_or_else(|| {
+            Failure::Unreached(format!(
+                "set {set} has no master: start it, or see --without"
+            ))
+        })
     }
 
     pub(super) fn is_lost(&self, set: &str) -> bool {
-        self.lost_set.as_deref() == Some(set)
+        self.lost_sets.contains(set)
     }
 
     /// Waits until the masters of these sets obey the entries of these topics, and their own.
@@ -288,9 +307,9 @@ impl<'c> Session<'c> {
         &self,
         set: &str,
         query: &RemainsQuery,
-    ) -> Result<Vec<Remainder>, Failure> {
+    ) -> Result<Remains, Failure> {
         if self.is_lost(set) {
-            return Ok(Vec::new());
+            return Ok(Remains::default());
         }
         Ok(self
             .cx

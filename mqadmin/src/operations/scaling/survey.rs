@@ -27,6 +27,9 @@ impl Survey {
             .until(async || {
                 let mut survey = Self::default();
                 survey
+                    .consumed_in_order
+                    .extend(session.ordered_topics.iter().cloned());
+                survey
                     .order_configs
                     .extend(order_configs(session).await?.into_values().flatten());
                 for (set, addr) in session.masters().await? {

@@ -1,0 +1,79 @@
+//! Asks the running members of broadcasting groups for their offsets, which only they keep.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::Command;
+use minimq_protocol::body::{GetConsumerStatusBody, MessageModel, MessageQueue};
+use minimq_protocol::code::request;
+use minimq_protocol::header::GetConsumerStatusRequest;
+use minimq_remoting::Connection;
+
+use crate::services::Broker;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One member's progress in one topic.
+struct Progress {
+    topic: String,
+    group: String,
+    /// Empty if the member has not answered, so that all messages count as unread.
+    offsets: BTreeMap<MessageQueue, i64>,
+}
+
+pub(super) struct Broadcasters(Vec<Progress>);
+
+impl Broadcasters {
+    /// Blocks until all have answered.
+    pub(super) fn ask(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> Self {
+        let mut questions = Vec::new();
+        for name in broker.clients.consumer_groups() {
+            let group = broker.clients.group(&name);
+            let Some(group) = group.filter(|group| group.model == Some(MessageModel::Broadcasting))
+            else {
+                continue;
+            };
+            for topic in group.subscriptions.keys().filter(|topic| is_wanted(topic)) {
+                questions.extend(group.members.iter().map(|member| {
+                    ask_member(member.connection.clone(), topic.clone(), name.clone())
+                }));
+            }
+        }
+        Self(tokio::runtime::Handle::current().block_on(join_all(questions)))
+    }
+
+    /// Names a group once for each member.
+    pub(super) fn groups_of(&self, topic: &str) -> impl Iterator<Item = &String> {
+        self.0
+            .iter()
+            .filter(move |member| member.topic == topic)
+            .map(|member| &member.group)
+    }
+
+    /// The offset of the slowest member. `None`: the group does not broadcast.
+    pub(super) fn position(&self, group: &str, queue: &MessageQueue) -> Option<i64> {
+        self.0
+            .iter()
+            .filter(|member| member.group == group && member.topic == queue.topic)
+            .map(|member| member.offsets.get(queue).copied().unwrap_or(0))
+            .min()
+    }
+}
+
+async fn ask_member(connection: Connection, topic: String, group: String) -> Progress {
+    let header = GetConsumerStatusRequest {
+        topic: &topic,
+        group: &group,
+        client_addr: None,
+    };
+    let question = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
+        .with_serialize(connection.peer_serialize());
+    let answer = connection.call(question, ANSWER_TIMEOUT).await.ok();
+    let status = answer.and_then(|answer| GetConsumerStatusBody::from_json(&answer.body).ok());
+    Progress {
+        topic,
+        group,
+        offsets: status.unwrap_or_default().message_queue_table,
+    }
+}
