@@ -24,8 +24,7 @@ use minimq_protocol::header::{
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::sets::StandingReport;
-use minimq_remoting::internal::NameServers;
-use minimq_remoting::internal::{client_in_memory, serve_in_memory};
+use minimq_remoting::internal::{NameServers, client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
@@ -39,6 +38,7 @@ use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
+use super::catalog_server::{CLUSTER, CatalogServer, WayToLeader};
 use super::scenario::{INNER_ACCOUNT, PASSWORD, Roles, Scenario};
 use super::{Shared, now_ms};
 
@@ -54,6 +54,8 @@ pub(super) struct Node {
     runtime: Handle,
     /// What serves each connection, until that ends. A runtime would drop them in an order that differs from run to run.
     connections: Vec<Shared<Option<BoxFuture<'static, ()>>>>,
+    /// What serves its slaves. They are polled together, since a `watch` wakes tasks in a random order.
+    feeds: Shared<Vec<BoxFuture<'static, ()>>>,
 }
 
 impl Node {
@@ -62,6 +64,7 @@ impl Node {
             broker,
             runtime: Handle::current(),
             connections: Vec::new(),
+            feeds: Shared::new(Vec::new()),
         }
     }
 
@@ -83,8 +86,20 @@ impl Node {
         near
     }
 
+    fn add_feed(&self, feed: BoxFuture<'static, ()>) {
+        let feeds = self.feeds.clone();
+        feeds.get().push(feed);
+        self.runtime.spawn(std::future::poll_fn(move |cx| {
+            feeds
+                .get()
+                .retain_mut(|feed| feed.poll_unpin(cx).is_pending());
+            Poll::<()>::Pending
+        }));
+    }
+
     pub(super) fn close(self) {
         let _entered = self.runtime.enter();
+        self.feeds.get().clear();
         for serving in &self.connections {
             serving.get().take();
         }
@@ -123,6 +138,7 @@ pub(super) struct Network {
     apart: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
     stalled: Vec<Waker>,
+    pub(super) leader: CatalogServer,
     heard: Brokers,
     sets: Sets,
     /// What the leader of the name servers has decided, and they have not agreed on yet.
@@ -151,7 +167,7 @@ impl Network {
         self.apart.is_empty()
     }
 
-    fn reaches(&self, one: usize, other: usize) -> bool {
+    pub(super) fn reaches(&self, one: usize, other: usize) -> bool {
         !self.apart.contains(&(one.min(other), one.max(other)))
     }
 
@@ -187,6 +203,7 @@ impl Network {
         };
         BrokerData {
             broker_addrs: (0..set.roles.members()).map(member).collect(),
+            cluster: Some(CLUSTER.to_owned()),
             ..BrokerData::default()
         }
     }
@@ -273,13 +290,13 @@ fn no_answer() -> PeerError {
 }
 
 impl SimulatedPeers {
-    fn broker_at(&self, address: &str) -> Option<(Arc<Broker>, Handle)> {
+    fn broker_at(&self, address: &str) -> Option<Arc<Broker>> {
         let network = self.network.get();
         let other = number_in(address);
         let node = network.nodes[other]
             .as_ref()
             .filter(|_| network.reaches(self.own, other))?;
-        Some((node.broker.clone(), node.runtime.clone()))
+        Some(node.broker.clone())
     }
 
     fn if_reached<T: Send + 'static>(&self, broker: Target<'_>, call: Call<T>) -> Call<T> {
@@ -302,11 +319,14 @@ impl SimulatedPeers {
 
 impl Peers for SimulatedPeers {
     fn has_catalog(&self, _: Target<'_>, _: &str) -> Call<bool> {
-        self.ask_name_servers(|_| false)
+        self.ask_name_servers(|network| network.leader.has_catalog())
     }
 
-    fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
-        self.remote.name_servers(config)
+    fn name_servers(&self, _: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
+        Arc::new(WayToLeader {
+            network: self.network.clone(),
+            node: self.own,
+        })
     }
 
     fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
@@ -326,7 +346,8 @@ impl Peers for SimulatedPeers {
     ) -> Call<Registered> {
         let master = self.scenario.first_node;
         let is_configured_slave = self.scenario.roles != Roles::Elected && self.own != master;
-        self.ask_name_servers(|_| Registered {
+        self.ask_name_servers(|network| Registered {
+            has_catalog: network.leader.has_catalog(),
             takes_parts: true,
             master_addr: is_configured_slave.then(|| format!("broker:{master}")),
             ha_server_addr: is_configured_slave.then(|| format!("log:{master}")),
@@ -403,7 +424,7 @@ impl Peers for SimulatedPeers {
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
-        let Some((master, runtime)) = self.broker_at(address) else {
+        let Some(master) = self.broker_at(address) else {
             return Box::pin(std::future::ready(Err(
                 io::ErrorKind::ConnectionRefused.into()
             )));
@@ -424,18 +445,20 @@ impl Peers for SimulatedPeers {
         let peer = ([127, 0, 0, 1 + self.own as u8], port).into();
         let opened = std::future::ready(Ok(link(far)));
         let eviction = UnidentifiedConnections::default().add();
-        runtime.spawn(
-            master
-                .replication
-                .clone()
-                .feed(opened, peer, Arc::default(), eviction),
-        );
+        let feed = master
+            .replication
+            .clone()
+            .feed(opened, peer, Arc::default(), eviction);
+        self.network.get().nodes[number_in(address)]
+            .as_ref()
+            .unwrap()
+            .add_feed(feed.boxed());
         Box::pin(std::future::ready(Ok(link(near))))
     }
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
         let broker = self.broker_at(broker.address);
-        let bytes = broker.and_then(|(broker, _)| read_bytes(&broker.store, range).ok()?);
+        let bytes = broker.and_then(|broker| read_bytes(&broker.store, range).ok()?);
         at_once(bytes.ok_or_else(no_answer))
     }
 }
