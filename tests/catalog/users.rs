@@ -236,7 +236,12 @@ fn access_control_ends_only_with_a_rebuilt_catalog() {
     cluster.start("n0");
     cluster.set_keys(
         "a",
-        ["authenticationEnabled=false", "authorizationEnabled=false"],
+        [
+            "authenticationEnabled=false",
+            "authorizationEnabled=false",
+            "initAuthenticationUser=",
+            "innerClientAuthenticationCredentials=",
+        ],
     );
     cluster.start("a");
     cluster.ok("cluster init");
