@@ -29,6 +29,8 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave during that time. The rest must be more than the 2 s that a producer gets
 /// to read its last answers, or its connection would count as cut off.
 const SLAVE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a master waits for the catalog before it first registers its topics.
+const CATALOG_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A started broker: its state and its sockets.
 pub struct Running {
@@ -188,7 +190,7 @@ impl Broker {
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
         if !broker.config.get().is_slave() {
-            broker.cluster.soon_caught_up().await;
+            broker.cluster.wait_until_caught_up(CATALOG_PATIENCE).await;
         }
         broker.registrar.registered_at_start().await;
         // Until the other sets have answered, a new group would start at the first message.

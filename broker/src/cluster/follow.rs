@@ -23,8 +23,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a request, or a start, waits for a broker that catches up.
-const HOLD: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Asks whether the cluster has a catalog. The answers to registrations tell that too, but a start has to know before it serves.
@@ -69,14 +67,14 @@ impl Cluster {
         }
     }
 
-    /// Waits a short time for a broker that catches up.
-    pub(crate) async fn soon_caught_up(&self) {
+    /// Returns when this broker no longer waits for the catalog, or after `limit`.
+    pub(crate) async fn wait_until_caught_up(&self, limit: Duration) {
         let caught_up = self
             .log
             .catch_up
             .until(|state| state.phase != Phase::Waiting);
         self.stopping
-            .run_until_cancelled(timeout(HOLD, caught_up))
+            .run_until_cancelled(timeout(limit, caught_up))
             .await;
     }
 

@@ -38,17 +38,17 @@ impl BrokerService {
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let held = session.held.take().unwrap_or_default();
         if !held.is_empty() {
-            self.broker.cluster.soon_caught_up().await;
+            self.broker
+                .cluster
+                .wait_until_caught_up(catching_up::HOLD)
+                .await;
         }
         for command in held {
             answers.answers_to(command.code);
             if catching_up::admits(&self.broker, session.peer, &command) {
                 self.request(session, command, answers);
             } else {
-                answers.answer(
-                    command.id(),
-                    self.broker.cluster.refusal().to_answer(command.id()),
-                );
+                catching_up::refuse(&self.broker, &command, answers);
             }
         }
     }

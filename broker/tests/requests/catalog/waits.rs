@@ -2,6 +2,7 @@
 
 use super::super::copies::{FILES, SLAVE, end};
 use super::super::promotion::elect;
+use super::super::support::TIMEOUT;
 use super::super::timers::{clean, fill};
 use super::*;
 
@@ -92,6 +93,12 @@ async fn a_promoted_slave_applies_what_its_master_took_along() {
         "waits until it has caught up",
     )
     .await;
+    let query = Command::request(request::QUERY_CONSUMER_OFFSET)
+        .with_ext("consumerGroup", "G")
+        .with_ext("topic", "T")
+        .with_ext("queueId", "0");
+    let answer = slave.client.call(&slave.addr, query, TIMEOUT).await;
+    assert!(answer.is_err(), "a stock consumer would skip: {answer:?}");
     way.cut(false);
     until_async("a send", async || {
         slave.call(send_request("T", &[], "new")).await.code == 0
