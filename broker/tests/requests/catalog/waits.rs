@@ -2,7 +2,6 @@
 
 use super::super::copies::{FILES, SLAVE, end};
 use super::super::promotion::elect;
-use super::super::support::TIMEOUT;
 use super::super::timers::{clean, fill};
 use super::*;
 
