@@ -150,11 +150,9 @@ impl CatalogClient {
         replaces: Option<Version>,
         entries: Vec<Entry>,
     ) -> Result<Draft, Refusal> {
-        let mut staging = Staging {
-            version,
-            replaces,
-            ..Staging::default()
-        };
+        let mut staging = Staging::default();
+        staging.version = version;
+        staging.replaces = replaces;
         self.take_step(Step::Begin, &mut staging).await?;
         let mut bytes = 0;
         for entry in entries {
@@ -191,10 +189,9 @@ impl CatalogClient {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<T, Refusal> {
-        let header = CatalogHeader {
-            cluster: &self.cluster,
-            needs_access_control: self.needs_access_control,
-        };
+        let mut header = CatalogHeader::default();
+        header.cluster = &self.cluster;
+        header.needs_access_control = self.needs_access_control;
         let request = Command::request_with(code, &header).with_body(body);
         let deadline = Instant::now() + self.retry_time;
         loop {

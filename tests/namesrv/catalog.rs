@@ -44,25 +44,16 @@ fn client(addresses: &[String]) -> CatalogClient {
 
 async fn init(client: &CatalogClient, fillers: usize) -> Result<Version, Refusal> {
     let value = Opaque("x".repeat(FILLER_BYTES));
-    let entries = (0..fillers).map(|number| Entry {
-        key: number.to_string(),
-        revision: ABSENT,
-        value: value.clone(),
-    });
-    let version = Version {
-        id: ID.to_owned(),
-        revision: 1,
-    };
+    let entries = (0..fillers).map(|number| Entry::new(number.to_string(), ABSENT, value.clone()));
+    let version = Version::new(ID.to_owned(), 1);
     client
         .publish(client.stage(version, None, entries.collect()).await?)
         .await
 }
 
 async fn entry(client: &CatalogClient, key: &str) -> Result<Option<Entry>, Refusal> {
-    let read = Read {
-        keys: Some([key.to_owned()].into()),
-        ..Read::default()
-    };
+    let mut read = Read::default();
+    read.keys = Some([key.to_owned()].into());
     Ok(client.read(&read).await?.entries.pop())
 }
 
@@ -277,11 +268,9 @@ async fn a_master_is_replaced_beside_a_full_catalog_a_flood_of_changes_and_200_p
 
     let mut load = JoinSet::<()>::new();
     for client in vec![client.clone(); 200] {
-        let mut poll = Read {
-            known: Some(first.clone()),
-            wait_ms: MAX_WAIT_MS,
-            ..Read::default()
-        };
+        let mut poll = Read::default();
+        poll.known = Some(first.clone());
+        poll.wait_ms = MAX_WAIT_MS;
         load.spawn(async move {
             loop {
                 poll.known = client.read(&poll).await.unwrap().version;

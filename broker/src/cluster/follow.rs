@@ -192,12 +192,11 @@ impl Cluster {
 
     fn next_read(&self, work: &Work, wait_ms: i64) -> Read {
         let known = self.content().version.clone();
-        Read {
-            known: (work.has_content && known.revision > 0).then_some(known),
-            progress: self.progress(),
-            wait_ms,
-            ..Read::default()
-        }
+        let mut read = Read::default();
+        read.known = (work.has_content && known.revision > 0).then_some(known);
+        read.progress = self.progress();
+        read.wait_ms = wait_ms;
+        read
     }
 
     pub(super) fn take_answer(

@@ -35,11 +35,13 @@ impl Cluster {
                 self.identity.name
             )));
         }
-        Ok(may_block(|| SetSettings {
-            copy: self.copy().entries().collect(),
-            own: self.own_values(),
-            report: self.report(),
-            users_version: self.users_version(),
+        Ok(may_block(|| {
+            let mut settings = SetSettings::default();
+            settings.copy = self.copy().entries().collect();
+            settings.own = self.own_values();
+            settings.report = self.report();
+            settings.users_version = self.users_version();
+            settings
         }))
     }
 

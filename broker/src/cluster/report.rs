@@ -35,17 +35,17 @@ impl Cluster {
         // Before the version, so that a slave waits for all that its master has caught up with.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
-        StandingReport {
-            applied: self.copy().version(),
-            checks_access: self.access.is_some(),
-            is_caught_up,
-            is_master: !self.config.get().is_slave(),
-            pending,
-            serves: self.log.catch_up.serves(),
-            sets: self.copy().sets(),
-            standing: self.standing(),
-            trouble: self.why_not_following(),
-        }
+        let mut report = StandingReport::default();
+        report.applied = self.copy().version();
+        report.checks_access = self.access.is_some();
+        report.is_caught_up = is_caught_up;
+        report.is_master = !self.config.get().is_slave();
+        report.pending = pending;
+        report.serves = self.log.catch_up.serves();
+        report.sets = self.copy().sets();
+        report.standing = self.standing();
+        report.trouble = self.why_not_following();
+        report
     }
 
     pub(super) fn progress(&self) -> Option<Progress> {
@@ -60,15 +60,15 @@ impl Cluster {
             .iter()
             .take(MAX_NAMED)
             .map(|(key, why)| format!("{key}: {why}"));
-        Some(Progress {
+        Some(Progress::new(
+            self.identity.name.clone(),
             applied,
-            pending: reason
+            reason
                 .into_iter()
                 .chain(pending)
                 .chain(view.missing_module.clone())
                 .collect(),
-            set: self.identity.name.clone(),
-        })
+        ))
     }
 
     pub(super) fn why_pending(&self, key: &str) -> Option<String> {

@@ -164,10 +164,8 @@ impl Cluster {
     }
 
     async fn fetch_users(&self, own: &SetUsers, catalog: &mut Content) -> Result<(), String> {
-        let read = Read {
-            known: (catalog.version.revision > 0).then(|| catalog.version.clone()),
-            ..Read::default()
-        };
+        let mut read = Read::default();
+        read.known = (catalog.version.revision > 0).then(|| catalog.version.clone());
         let answer = self.name_servers.read(&read).await;
         // Name servers may come back with an older catalog, which its changes alone do not show.
         let answer = answer.inspect_err(|_| *catalog = Content::default());

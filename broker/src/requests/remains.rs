@@ -68,13 +68,10 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         }
     }
     topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
-    Ok(success(request).with_body(
-        Remains {
-            broadcast_topics: topics.into_keys().collect(),
-            items: counter.items,
-        }
-        .to_wire(),
-    ))
+    let mut remains = Remains::default();
+    remains.broadcast_topics = topics.into_keys().collect();
+    remains.items = counter.items;
+    Ok(success(request).with_body(remains.to_wire()))
 }
 
 fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
@@ -155,17 +152,13 @@ impl Counter<'_> {
             clients,
             ..
         } = self.broker;
-        let mut lag = Remainder {
-            kind: kind_of_lag(topic),
-            topic: Some(topic.to_owned()),
-            group: Some(group.to_owned()),
-            has_members: clients.subscribes(group, topic) == Some(true),
-            ..Remainder::default()
-        };
-        let mut in_flight = Remainder {
-            kind: RemainsKind::InFlight,
-            ..lag.clone()
-        };
+        let mut lag = Remainder::default();
+        lag.kind = kind_of_lag(topic);
+        lag.topic = Some(topic.to_owned());
+        lag.group = Some(group.to_owned());
+        lag.has_members = clients.subscribes(group, topic) == Some(true);
+        let mut in_flight = lag.clone();
+        in_flight.kind = RemainsKind::InFlight;
         for queue in queues {
             let Range { start, end } = queue.offsets;
             let undispatched =
@@ -204,15 +197,14 @@ impl Counter<'_> {
         for (topic, &first) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
                 let open = self.broker.retries.open_letters(group)?;
-                self.add(Remainder {
-                    kind: RemainsKind::DeadLetters,
-                    topic: Some(topic.clone()),
-                    count: open.iter().map(|range| range.end - range.start).sum(),
-                    ends_ms: open
-                        .last()
-                        .and_then(|last| self.expiry_ms(topic, 0, last.end - 1)),
-                    ..Remainder::default()
-                });
+                let mut remainder = Remainder::default();
+                remainder.kind = RemainsKind::DeadLetters;
+                remainder.topic = Some(topic.clone());
+                remainder.count = open.iter().map(|range| range.end - range.start).sum();
+                remainder.ends_ms = open
+                    .last()
+                    .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
+                self.add(remainder);
             } else if self.broker.log.tables().listed_hours(topic) > 0
                 && !topic.starts_with(name::RETRY_PREFIX)
             {
@@ -224,19 +216,18 @@ impl Counter<'_> {
 
     fn all_of(&mut self, kind: RemainsKind, topic: &str, first: i32) {
         let queues = self.queues(topic, first);
-        self.add(Remainder {
-            kind,
-            topic: Some(topic.to_owned()),
-            count: queues
-                .iter()
-                .map(|queue| queue.offsets.end - queue.offsets.start)
-                .sum(),
-            ends_ms: queues
-                .iter()
-                .filter_map(|queue| self.expiry_ms(topic, queue.id, queue.offsets.end - 1))
-                .max(),
-            ..Remainder::default()
-        });
+        let mut remainder = Remainder::default();
+        remainder.kind = kind;
+        remainder.topic = Some(topic.to_owned());
+        remainder.count = queues
+            .iter()
+            .map(|queue| queue.offsets.end - queue.offsets.start)
+            .sum();
+        remainder.ends_ms = queues
+            .iter()
+            .filter_map(|queue| self.expiry_ms(topic, queue.id, queue.offsets.end - 1))
+            .max();
+        self.add(remainder);
     }
 
     fn add(&mut self, item: Remainder) {

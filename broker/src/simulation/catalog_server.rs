@@ -145,10 +145,7 @@ pub(super) fn client_of_tools(network: &Shared<Network>) -> CatalogClient {
 /// A catalog without entries, which empty sets join by themselves.
 pub(super) async fn publish_empty(network: &Shared<Network>) {
     let catalog = client_of_tools(network);
-    let version = Version {
-        id: "empty".to_owned(),
-        revision: 1,
-    };
+    let version = Version::new("empty".to_owned(), 1);
     let draft = catalog.stage(version, None, Vec::new()).await.unwrap();
     catalog.publish(draft).await.unwrap();
 }

@@ -38,16 +38,13 @@ impl CopyEdit {
 
     pub(super) fn decode(read: &mut In<'_, '_>) -> Option<Self> {
         Some(match read.number()? {
-            0 => Self::Store(Entry {
-                key: read.text()?,
-                revision: read.number()?,
-                value: Opaque(read.text()?),
-            }),
+            0 => Self::Store(Entry::new(
+                read.text()?,
+                read.number()?,
+                Opaque(read.text()?),
+            )),
             1 => Self::Remove(read.text()?),
-            2 => Self::Complete(Version {
-                id: read.text()?,
-                revision: read.number()?,
-            }),
+            2 => Self::Complete(Version::new(read.text()?, read.number()?)),
             3 => Self::Clear,
             _ => return None,
         })

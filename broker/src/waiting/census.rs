@@ -32,10 +32,11 @@ impl Census {
         let item = self
             .items
             .entry((kind, topic))
-            .or_insert_with_key(|(_, topic)| Remainder {
-                kind,
-                topic: topic.clone(),
-                ..Remainder::default()
+            .or_insert_with_key(|(_, topic)| {
+                let mut remainder = Remainder::default();
+                remainder.kind = kind;
+                remainder.topic = topic.clone();
+                remainder
             });
         item.count += 1;
         item.ends_ms = item.ends_ms.max(ends_ms);

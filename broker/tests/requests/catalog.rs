@@ -146,10 +146,7 @@ impl Site {
     }
 
     async fn publish(&self, id: &str, entries: Vec<Entry>) {
-        let version = Version {
-            id: id.to_owned(),
-            revision: 1,
-        };
+        let version = Version::new(id.to_owned(), 1);
         let draft = self.catalog.stage(version, None, entries).await.unwrap();
         self.catalog.publish(draft).await.unwrap();
     }
@@ -236,10 +233,7 @@ impl Site {
     }
 
     async fn join_request(&self, settings: &SetSettings) -> Command {
-        let join = Join {
-            own: settings.own.clone(),
-            version: self.content().await.version,
-        };
+        let join = Join::new(self.content().await.version, settings.own.clone());
         Command::request(request::JOIN_CATALOG).with_body(join.to_wire())
     }
 
@@ -266,11 +260,10 @@ impl Site {
 }
 
 fn entry(key: String, value: &str) -> Entry {
-    Entry {
-        key,
-        value: Opaque(value.to_owned()),
-        ..Entry::default()
-    }
+    let mut entry = Entry::default();
+    entry.key = key;
+    entry.value = Opaque(value.to_owned());
+    entry
 }
 
 fn create_at(topic: &str, sets: &str) -> Command {

@@ -209,7 +209,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         "bytes": version.map(|_| status.bytes),
     }));
     let report = match (version, failure) {
-        (Some(Version { id, revision }), _) => report.line(format!(
+        (Some(Version { id, revision , .. }), _) => report.line(format!(
             "catalog {id} of {cluster}: revision {revision}, {}, {} of {}",
             text::count_as(status.entries, "entry", "entries"),
             text::size(status.bytes.unsigned_abs()),

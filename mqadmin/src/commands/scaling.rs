@@ -186,10 +186,8 @@ pub(super) async fn describe_set(cx: &Context, report: Report, master: &Place) -
     };
     let state = Report::new(json!(entry.state.as_str()))
         .line(format!("Set {} is {}.", master.broker, entry.state));
-    let query = RemainsQuery {
-        with_removed_queues: entry.state == SetState::Retired,
-        ..RemainsQuery::default()
-    };
+    let mut query = RemainsQuery::default();
+    query.with_removed_queues = entry.state == SetState::Retired;
     let remains = cx.admin.count_remains(&master.addr, &query).await;
     let left = match remains.map_err(Failure::from) {
         Ok(remains) => remains_table(&remains.items),

@@ -51,9 +51,11 @@ impl Followers {
     }
 
     pub(super) fn list(&self, cluster: &str) -> BTreeMap<String, Follower> {
-        let follower = |report: &Report| Follower {
-            progress: report.progress.clone(),
-            silent_ms: i64::try_from(report.at.elapsed().as_millis()).unwrap_or(i64::MAX),
+        let follower = |report: &Report| {
+            Follower::new(
+                report.progress.clone(),
+                i64::try_from(report.at.elapsed().as_millis()).unwrap_or(i64::MAX),
+            )
         };
         self.reports(cluster)
             .map(|report| (report.progress.set.clone(), follower(report)))

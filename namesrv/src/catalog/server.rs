@@ -185,13 +185,13 @@ impl CatalogServer {
         let entries = catalogs
             .get(cluster)
             .map_or(0, |catalog| catalog.entries.len());
-        Ok(Status {
-            bytes: i64::try_from(catalogs.bytes()).unwrap_or(i64::MAX),
-            entries: i64::try_from(entries).unwrap_or(i64::MAX),
-            followers,
-            lagging,
-            version: catalogs.version(cluster),
-        })
+        let mut status = Status::default();
+        status.bytes = i64::try_from(catalogs.bytes()).unwrap_or(i64::MAX);
+        status.entries = i64::try_from(entries).unwrap_or(i64::MAX);
+        status.followers = followers;
+        status.lagging = lagging;
+        status.version = catalogs.version(cluster);
+        Ok(status)
     }
 
     async fn change(

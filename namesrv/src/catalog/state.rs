@@ -192,10 +192,7 @@ impl Catalogs {
 
 impl Catalog {
     pub(super) fn version(&self) -> Version {
-        Version {
-            id: self.id.clone(),
-            revision: self.revision,
-        }
+        Version::new(self.id.clone(), self.revision)
     }
 
     /// The keys that were set or removed after a version, if that is still known.

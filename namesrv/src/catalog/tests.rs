@@ -37,18 +37,11 @@ impl NameServers for LocalCatalogs {
 }
 
 fn version(id: &str, revision: i64) -> Version {
-    Version {
-        id: id.to_owned(),
-        revision,
-    }
+    Version::new(id.to_owned(), revision)
 }
 
 fn entry(key: &str, revision: i64, value: &str) -> Entry {
-    Entry {
-        key: key.to_owned(),
-        revision,
-        value: Opaque(value.to_owned()),
-    }
+    Entry::new(key.to_owned(), revision, Opaque(value.to_owned()))
 }
 
 /// Entries of about 1 KiB each, with characters that JSON escapes.
@@ -66,26 +59,16 @@ fn edit(key: &str, seen: i64, value: Option<&str>) -> Proposal {
 }
 
 fn after(revision: i64, wait_ms: i64) -> Read {
-    Read {
-        known: Some(version("id", revision)),
-        wait_ms,
-        ..Read::default()
-    }
+    let mut read = Read::default();
+    read.known = Some(version("id", revision));
+    read.wait_ms = wait_ms;
+    read
 }
 
 async fn report(client: &CatalogClient, set: &str, applied: Version) {
-    let progress = Some(Progress {
-        applied,
-        pending: Vec::new(),
-        set: set.to_owned(),
-    });
-    client
-        .read(&Read {
-            progress,
-            ..Read::default()
-        })
-        .await
-        .unwrap();
+    let mut read = Read::default();
+    read.progress = Some(Progress::new(set.to_owned(), applied, Vec::new()));
+    client.read(&read).await.unwrap();
 }
 
 async fn init(client: &CatalogClient, entries: Vec<Entry>) -> Result<Version, Refusal> {
@@ -112,34 +95,27 @@ async fn a_proposal_applies_as_a_whole_and_only_to_the_revisions_that_it_expects
     let mut both = edit("a", 1, Some("new"));
     both.edit("b", ABSENT, None);
     let fine = || edit("c", ABSENT, Some("new"));
+    let spoilt = |spoil: fn(&mut Proposal)| {
+        let mut proposal = fine();
+        spoil(&mut proposal);
+        proposal
+    };
     for (proposal, reason) in [
         (both.clone(), Reason::Conflict),
         (
-            Proposal {
-                if_revision: Some(2),
-                ..fine()
-            },
+            spoilt(|proposal| proposal.if_revision = Some(2)),
             Reason::Conflict,
         ),
         (
-            Proposal {
-                id: "other".to_owned(),
-                ..fine()
-            },
+            spoilt(|proposal| proposal.id = "other".to_owned()),
             Reason::Lost,
         ),
         (
-            Proposal {
-                remove: vec!["a".to_owned()],
-                ..fine()
-            },
+            spoilt(|proposal| proposal.remove = vec!["a".to_owned()]),
             Reason::Invalid,
         ),
         (
-            Proposal {
-                remove: vec!["c".to_owned()],
-                ..fine()
-            },
+            spoilt(|proposal| proposal.remove = vec!["c".to_owned()]),
             Reason::Invalid,
         ),
         (
@@ -200,25 +176,15 @@ async fn a_poll_waits_for_changes_and_gets_the_whole_catalog_if_they_are_not_kno
         version("id", 9_999),
         version("other", 2),
     ] {
-        let update = client
-            .read(&Read {
-                known: Some(known),
-                ..Read::default()
-            })
-            .await
-            .unwrap();
+        let mut read = Read::default();
+        read.known = Some(known);
+        let update = client.read(&read).await.unwrap();
         assert!(update.is_whole && update.entries.len() == MAX_HISTORY + 1);
     }
-    let keys = Some(["a", "b"].map(String::from).into());
+    let mut read = Read::default();
+    read.keys = Some(["a", "b"].map(String::from).into());
     assert_eq!(
-        client
-            .read(&Read {
-                keys,
-                ..Read::default()
-            })
-            .await
-            .unwrap()
-            .entries,
+        client.read(&read).await.unwrap().entries,
         [entry("b", 1, "")]
     );
 }
@@ -226,10 +192,9 @@ async fn a_poll_waits_for_changes_and_gets_the_whole_catalog_if_they_are_not_kno
 #[tokio::test(start_paused = true)]
 async fn the_leader_names_the_sets_that_lag_and_takes_no_change_if_one_is_ahead() {
     let (_, client) = start(Vec::new()).await;
-    let query = StatusQuery {
-        sets: vec!["a".to_owned(), "b".to_owned()],
-        wait_ms: 1_000,
-    };
+    let mut query = StatusQuery::default();
+    query.sets = vec!["a".to_owned(), "b".to_owned()];
+    query.wait_ms = 1_000;
     report(&client, "a", version("id", 1)).await;
     report(&client, "b", version("other", 7)).await;
     let status = client.status(&query).await.unwrap();
@@ -265,9 +230,10 @@ async fn a_full_catalog_still_deletes_a_topic_and_revokes_a_user() {
     let mut deletion = edit("topic/000000", 1, None);
     deletion.edit("mark/000000", ABSENT, Some(large.clone()));
     client.propose(&deletion).await.unwrap();
-    let revocation = |number| Proposal {
-        is_urgent: true,
-        ..edit(&format!("user/{number}"), ABSENT, Some(&large))
+    let revocation = |number| {
+        let mut proposal = edit(&format!("user/{number}"), ABSENT, Some(&large));
+        proposal.is_urgent = true;
+        proposal
     };
     let mut revoked = 0;
     while client.propose(&revocation(revoked)).await.is_ok() {

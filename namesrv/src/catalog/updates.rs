@@ -53,10 +53,8 @@ impl Updates {
         let at_arrival = catalogs.borrow().version(cluster);
         let mut last_whole = self.last_whole.lock().await;
         let catalog = catalogs.borrow().get(cluster).map(Arc::clone);
-        let mut update = Update {
-            checks_access: self.checks_access,
-            ..Update::default()
-        };
+        let mut update = Update::default();
+        update.checks_access = self.checks_access;
         let (Some(catalog), Some(at_arrival)) = (catalog, at_arrival) else {
             return Ok(update.to_wire().into());
         };
@@ -105,11 +103,11 @@ fn fill<'a>(update: &mut Update, catalog: &Catalog, keys: impl IntoIterator<Item
     update.version = Some(catalog.version());
     for key in keys {
         match catalog.entries.get(key) {
-            Some(stored) => update.entries.push(Entry {
-                key: key.to_owned(),
-                revision: stored.revision,
-                value: Opaque(stored.value.to_string()),
-            }),
+            Some(stored) => update.entries.push(Entry::new(
+                key.to_owned(),
+                stored.revision,
+                Opaque(stored.value.to_string()),
+            )),
             None if update.is_whole => {}
             None => update.removed.push(key.to_owned()),
         }

@@ -7,6 +7,7 @@ use crate::body::{body, wire_enum};
 body! {
     /// Body of COUNT_REMAINS (31125).
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct RemainsQuery: Standard, large {
         /// By topic, the lowest queue id that counts. `None`: everything at the set.
         first_queues: Option<BTreeMap<String, i32>> = "firstQueues";
@@ -44,6 +45,7 @@ wire_enum! {
 body! {
     /// The messages of one kind, topic and group.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Remainder: Standard {
         /// Their number, which is above 0.
         count: i64 = "count";
@@ -63,6 +65,7 @@ body! {
 body! {
     /// Answer to COUNT_REMAINS.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Remains: Standard, large {
         /// The counted topics that have a running group which broadcasts.
         broadcast_topics: Vec<String> = "broadcastTopics";

@@ -81,10 +81,10 @@ impl Operator {
 
     /// The set skips all marks so far.
     pub(super) async fn join(&self) -> Option<()> {
-        let join = Join {
-            own: self.settings().await?.own,
-            version: self.read_catalog().await?.version,
-        };
+        let join = Join::new(
+            self.read_catalog().await?.version,
+            self.settings().await?.own,
+        );
         self.client
             .call(Command::request(request::JOIN_CATALOG).with_body(join.to_wire()))
             .await
@@ -109,17 +109,10 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
         let highest = versions
             .map(revision_of)
             .fold(left.version.revision, i64::max);
-        let version = Version {
-            id: id.to_owned(),
-            revision: highest + 1,
-        };
+        let version = Version::new(id.to_owned(), highest + 1);
         let values = newest_values(&sets, &left).into_iter();
         let entries = values
-            .map(|(key, value)| Entry {
-                key,
-                value,
-                revision: ABSENT,
-            })
+            .map(|(key, value)| Entry::new(key, ABSENT, value))
             .collect();
         let replaces = Some(left.version).filter(|version| version.revision != ABSENT);
         let catalog = &masters[0].catalog;

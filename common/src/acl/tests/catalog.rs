@@ -7,11 +7,7 @@ use minimq_protocol::internal::catalog::map::{Entry, Opaque};
 use crate::acl::internal::{CatalogUsers, UserError, Users};
 
 fn catalog_with(value: &str) -> Content {
-    let entry = Entry {
-        key: "user/app".to_owned(),
-        revision: 1,
-        value: Opaque(value.to_owned()),
-    };
+    let entry = Entry::new("user/app".to_owned(), 1, Opaque(value.to_owned()));
     Content {
         entries: [(entry.key.clone(), entry)].into(),
         ..Content::default()

@@ -217,11 +217,9 @@ impl Init<'_> {
             .iter()
             .any(|set| set.settings.report.checks_access);
         let client = client(cx, self.cluster).needs_access_control(checks_access);
-        let entries = values.into_iter().map(|(key, value)| Entry {
-            key,
-            value,
-            revision: ABSENT,
-        });
+        let entries = values
+            .into_iter()
+            .map(|(key, value)| Entry::new(key, ABSENT, value));
         let replaces = survey
             .catalog
             .as_ref()
@@ -317,10 +315,10 @@ impl Survey {
             .flatten();
         let highest = of_sets.map(|version| version.revision).max();
         let of_name_servers = revision_of(self.catalog.as_ref().map(|catalog| &catalog.version));
-        Ok(Version {
-            id: format!("{:016x}", u64::from_be_bytes(id)),
-            revision: highest.map_or(FIRST_REVISION, |highest| highest.max(of_name_servers) + 1),
-        })
+        Ok(Version::new(
+            format!("{:016x}", u64::from_be_bytes(id)),
+            highest.map_or(FIRST_REVISION, |highest| highest.max(of_name_servers) + 1),
+        ))
     }
 
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {

@@ -111,10 +111,8 @@ impl Candidate {
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         if self.settings.report.checks_access {
-            let nothing = Read {
-                keys: Some(BTreeSet::new()),
-                ..Read::default()
-            };
+            let mut nothing = Read::default();
+            nothing.keys = Some(BTreeSet::new());
             client(cx, cluster)
                 .needs_access_control(true)
                 .read(&nothing)
@@ -187,10 +185,7 @@ impl Candidate {
         own: &Values,
         version: &Version,
     ) -> Result<(), Failure> {
-        let join = Join {
-            own: own.clone(),
-            version: version.clone(),
-        };
+        let join = Join::new(version.clone(), own.clone());
         let admin = cx
             .admin
             .clone()

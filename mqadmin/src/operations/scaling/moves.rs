@@ -429,11 +429,9 @@ impl Session<'_> {
         }
         let mut all = Remains::default();
         for (set, topics) in by_set {
-            let query = RemainsQuery {
-                first_queues: Some(topics),
-                only_lag: true,
-                ..RemainsQuery::default()
-            };
+            let mut query = RemainsQuery::default();
+            query.first_queues = Some(topics);
+            query.only_lag = true;
             let remains = self.remains(set, &query).await?;
             all.items.extend(remains.items);
             all.broadcast_topics.extend(remains.broadcast_topics);

@@ -211,19 +211,9 @@ async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, 
             for (set, placement) in switched.iter() {
                 let kept = change.target().get(set).map_or(0, |kept| kept.read);
                 if kept < placement.read {
-                    let first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
-                    remains.extend(
-                        session
-                            .remains(
-                                set,
-                                &RemainsQuery {
-                                    first_queues,
-                                    ..RemainsQuery::default()
-                                },
-                            )
-                            .await?
-                            .items,
-                    );
+                    let mut query = RemainsQuery::default();
+                    query.first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
+                    remains.extend(session.remains(set, &query).await?.items);
                 }
             }
             if !remains.is_empty() && remains.iter().all(|item| item.has_members) {

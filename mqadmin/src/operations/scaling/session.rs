@@ -99,15 +99,10 @@ impl<'c> Session<'c> {
 
     /// Reads the catalog's changes. Fails if another command has taken over.
     pub(super) async fn refresh(&self) -> Result<(), Failure> {
-        let known =
+        let mut read = Read::default();
+        read.known =
             Some(self.content.borrow().version.clone()).filter(|version| version.revision > 0);
-        let update = self
-            .client
-            .read(&Read {
-                known,
-                ..Read::default()
-            })
-            .await?;
+        let update = self.client.read(&read).await?;
         if update.version.is_none() {
             return Err(Failure::Refused(format!(
                 "cluster {} has no catalog: run `mqadmin cluster init`",

@@ -74,13 +74,10 @@ async fn examine_at_leader(
         .sets
         .iter()
         .filter(|(_, set)| set.state.is_some() && set.master().is_some());
-    let sets = running.map(|(name, _)| name.clone()).collect();
-    let status = client
-        .status(&StatusQuery {
-            sets,
-            wait_ms: LAG_TIMEOUT_MS,
-        })
-        .await?;
+    let mut query = StatusQuery::default();
+    query.wait_ms = LAG_TIMEOUT_MS;
+    query.sets = running.map(|(name, _)| name.clone()).collect();
+    let status = client.status(&query).await?;
     for set in status.lagging {
         found.push(finding(
             Severity::Error,

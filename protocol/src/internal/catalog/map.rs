@@ -79,6 +79,7 @@ impl ToJson for Opaque {
 
 header! {
     /// Codes 31100 to 31103.
+    #[non_exhaustive]
     pub struct CatalogHeader<'a> {
         /// The cluster whose catalog is meant.
         cluster: &'a str = b"clusterName",
@@ -90,6 +91,7 @@ header! {
 body! {
     /// One state of one catalog.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Version: Standard {
         /// Random, and new after each `cluster init`.
         id: String = "id";
@@ -98,9 +100,18 @@ body! {
     }
 }
 
+impl Version {
+    /// This revision of the catalog with this id.
+    #[must_use]
+    pub fn new(id: String, revision: i64) -> Self {
+        Self { id, revision }
+    }
+}
+
 body! {
     /// A key with its value.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Entry: Standard {
         /// The key.
         key: String = "k";
@@ -112,6 +123,16 @@ body! {
 }
 
 impl Entry {
+    /// An entry that was last changed at `revision`.
+    #[must_use]
+    pub fn new(key: String, revision: i64, value: Opaque) -> Self {
+        Self {
+            key,
+            revision,
+            value,
+        }
+    }
+
     /// Its size, as limits count it.
     pub fn bytes(&self) -> usize {
         entry_bytes(&self.key, &self.value.0)
@@ -121,6 +142,7 @@ impl Entry {
 body! {
     /// How far a broker set has followed the catalog.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Progress: Standard {
         /// What it has applied, apart from `pending`.
         applied: Version = "applied";
@@ -131,9 +153,22 @@ body! {
     }
 }
 
+impl Progress {
+    /// What a set has applied, and the keys that it could not apply.
+    #[must_use]
+    pub fn new(set: String, applied: Version, pending: Vec<String>) -> Self {
+        Self {
+            set,
+            applied,
+            pending,
+        }
+    }
+}
+
 body! {
     /// Body of READ_CATALOG (31100). The answer has every change that was acknowledged before the request.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Read: Standard {
         /// Leaves all other keys out of the answer.
         keys: Option<BTreeSet<String>> = "keys";
@@ -149,6 +184,7 @@ body! {
 body! {
     /// Answer to READ_CATALOG.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Update: Standard, large {
         /// The leader's `aclEnable`.
         checks_access: bool = "checksAccess";
@@ -166,6 +202,7 @@ body! {
 body! {
     /// Body of CHANGE_CATALOG (31101), which is applied as a whole or not at all. The answer is the new [`Version`].
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Proposal: Standard {
         /// The revisions that these keys must still have, or [`ABSENT`]. Every key in `remove` and `set` needs one.
         expect: BTreeMap<String, i64> = "expect";
@@ -226,6 +263,7 @@ wire_enum! {
 body! {
     /// Body of STAGE_CATALOG (31102). Each step may be repeated. The answer is `version`.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Staging: Standard {
         /// For [`Step::Add`]. An entry keeps its revision. With [`ABSENT`] it gets that of `version`.
         entries: Vec<Entry> = "entries";
@@ -241,6 +279,7 @@ body! {
 body! {
     /// Body of GET_CATALOG_STATUS (31103).
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct StatusQuery: Standard {
         /// The leader holds the request until these sets have applied the revision that was current at its arrival.
         sets: Vec<String> = "sets";
@@ -252,6 +291,7 @@ body! {
 body! {
     /// The last report of a set.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Follower: Standard {
         /// The report.
         progress: Progress = "progress";
@@ -260,9 +300,21 @@ body! {
     }
 }
 
+impl Follower {
+    /// A set that last reported `silent_ms` ago.
+    #[must_use]
+    pub fn new(progress: Progress, silent_ms: i64) -> Self {
+        Self {
+            progress,
+            silent_ms,
+        }
+    }
+}
+
 body! {
     /// Answer to GET_CATALOG_STATUS.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Status: Standard {
         /// The size of the catalogs of all clusters.
         bytes: i64 = "bytes";

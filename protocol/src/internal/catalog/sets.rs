@@ -33,6 +33,7 @@ wire_enum! {
 
 body! {
     /// Answer to GET_CATALOG_STANDING (31110) and JOIN_CATALOG (31112).
+    #[non_exhaustive]
     pub struct StandingReport: Standard, large {
         /// The version of its stored copy.
         applied: Option<Version> = "applied";
@@ -57,6 +58,7 @@ body! {
 
 body! {
     /// Answer to GET_SET_SETTINGS (31111), which has passwords.
+    #[non_exhaustive]
     pub struct SetSettings: Standard, large {
         /// Its stored copy, which has no users.
         copy: Vec<Entry> = "copy";
@@ -71,10 +73,19 @@ body! {
 
 body! {
     /// Body of JOIN_CATALOG (31112). If the set's settings have changed other than by first use, it is refused as a conflict.
+    #[non_exhaustive]
     pub struct Join: Standard, large {
         /// [`SetSettings::own`] as it was merged.
         own: BTreeMap<String, Opaque> = "own";
         /// The version that has the result of the merge. The set skips the marks up to it.
         version: Version = "version";
+    }
+}
+
+impl Join {
+    /// Admits a set whose settings, `own`, are merged into this version.
+    #[must_use]
+    pub fn new(version: Version, own: BTreeMap<String, Opaque>) -> Self {
+        Self { version, own }
     }
 }
