@@ -274,6 +274,8 @@ impl<'o> Cluster<'o> {
             Ok(())
         })?;
         let ready_ms = ms_since(begun);
+        // The other sets now ask the new one for the readers of their topics, on the same cores.
+        self.wait_until_quiet()?;
         let line = format!(
             "minimq-bench send --topic Bench-{name} --addr {} --warmup 0.5 --seconds {}",
             broker.addr,

@@ -3,7 +3,7 @@
 //! Each set is asked once about each topic, as early as possible: a group that begins later is new, and chooses its own start. What
 //! was asked is not stored, so a new master asks again.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,8 +58,8 @@ struct OtherSet {
     /// Its brokers by id. Empty while the name servers do not list it.
     addresses: BTreeMap<i64, String>,
     last_listed: Instant,
-    /// The topics about which it is not asked again.
-    settled: HashSet<String>,
+    /// The topics about which it has yet to be asked. Usually there are none, so a further set adds no work to a round.
+    open: BTreeSet<String>,
     is_greeted: bool,
 }
 
@@ -148,7 +148,7 @@ impl Survey<'_> {
             let set = sets.entry(name).or_insert_with(|| OtherSet {
                 addresses: BTreeMap::new(),
                 last_listed: Instant::now(),
-                settled: HashSet::new(),
+                open: self.topics.keys().cloned().collect(),
                 is_greeted: false,
             });
             set.addresses = route.broker_addrs;
@@ -180,15 +180,15 @@ impl Survey<'_> {
         let sets = sets
             .as_mut()
             .ok_or("no name server lists the broker sets")?;
-        let (asker, topics) = (*asker, &*topics);
+        let asker = *asker;
         let mut questions = Vec::new();
         for (name, set) in sets.iter_mut().filter(|(_, set)| set.counts()) {
             questions.push(async move {
-                let Err(error) = set.ask(asker, name, topics).await else {
+                let Err(error) = set.ask(asker, name).await else {
                     return Ok(());
                 };
-                set.settle_by_routes(asker, name, topics).await;
-                set.open(topics).first().map_or(Ok(()), |topic| {
+                set.settle_by_routes(asker, name).await;
+                set.open.first().map_or(Ok(()), |topic| {
                     Err(format!(
                         "topic {topic} at {name}: {error}{}",
                         error.remedy()
@@ -214,6 +214,15 @@ impl Survey<'_> {
                 }
             }
         }
+        for name in self
+            .topics
+            .keys()
+            .filter(|name| !before.contains_key(*name))
+        {
+            for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
+                set.open.insert(name.clone());
+            }
+        }
         for (name, was_readable) in before {
             // The groups that began while it was closed have not seen its queues.
             let is_outdated = self
@@ -222,7 +231,11 @@ impl Survey<'_> {
                 .is_none_or(|is_readable| *is_readable && !was_readable);
             if is_outdated || deleted.contains(&name) {
                 for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
-                    set.settled.remove(&name);
+                    if self.topics.contains_key(&name) {
+                        set.open.insert(name.clone());
+                    } else {
+                        set.open.remove(&name);
+                    }
                 }
                 shared.unwritten_starts.remove_topic(&name);
                 if let KnownReaders::Of(topics) = &mut *shared.known.lock() {
@@ -249,7 +262,11 @@ impl Survey<'_> {
             KnownReaders::OfAllTopics
         } else {
             let is_settled = |topic: &String| {
-                sets.iter().all(|set| set.settled.contains(topic)) || !self.asker.is_shared(topic)
+                if self.topics.contains_key(topic) {
+                    !sets.iter().any(|set| set.open.contains(topic))
+                } else {
+                    !self.asker.is_shared(topic)
+                }
             };
             let topics = broker.topics.snapshot().1.into_iter();
             KnownReaders::Of(
@@ -269,13 +286,6 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    fn open<'t>(&self, topics: &'t BTreeMap<String, bool>) -> Vec<&'t str> {
-        let names = topics.keys().map(String::as_str);
-        names
-            .filter(|topic| !self.settled.contains(*topic))
-            .collect()
-    }
-
     /// A master without topics makes itself known too. Otherwise it could later be taken for a set that was away.
     async fn greet(&mut self, asker: Asker<'_>) {
         if !self.is_greeted
@@ -291,12 +301,7 @@ impl OtherSet {
     }
 
     /// Asks about the topics that are not settled.
-    async fn ask(
-        &mut self,
-        asker: Asker<'_>,
-        name: &str,
-        topics: &BTreeMap<String, bool>,
-    ) -> Result<(), AdoptionError> {
+    async fn ask(&mut self, asker: Asker<'_>, name: &str) -> Result<(), AdoptionError> {
         let (&id, address) = self
             .addresses
             .first_key_value()
@@ -304,7 +309,9 @@ impl OtherSet {
         let address = address.clone();
         let member = Target::new(&address, TIMEOUT);
         let mut outcome = Ok(());
-        for asked in self.open(topics).chunks(MAX_TOPICS_PER_REQUEST) {
+        let open = self.open.clone();
+        let open = Vec::from_iter(open.iter().map(String::as_str));
+        for asked in open.chunks(MAX_TOPICS_PER_REQUEST) {
             let readers = asker.peers.readers(member, asked, !self.is_greeted).await?;
             self.is_greeted = true;
             let mut done = asked.to_vec();
@@ -337,17 +344,12 @@ impl OtherSet {
     }
 
     /// A set that does not answer has no readers of the topics that its master has not registered.
-    async fn settle_by_routes(
-        &mut self,
-        asker: Asker<'_>,
-        name: &str,
-        topics: &BTreeMap<String, bool>,
-    ) {
+    async fn settle_by_routes(&mut self, asker: Asker<'_>, name: &str) {
         if !self.addresses.contains_key(&MASTER_ID) {
             return;
         }
         let mut absent = Vec::new();
-        for topic in self.open(topics) {
+        for topic in &self.open {
             match asker.is_in_route(name, topic).await {
                 Some(true) => {}
                 Some(false) => absent.push(topic.to_owned()),
@@ -374,7 +376,7 @@ impl OtherSet {
             .positions
             .confirm_starts(topic, name)
             .map_err(AdoptionError::Refused)?;
-        self.settled.insert(topic.to_owned());
+        self.open.remove(topic);
         Ok(())
     }
 }
