@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetTopicConfigRequest;
+use minimq_protocol::refusal::RefusalKind;
 
 use crate::simulation::client::Client;
 use crate::simulation::model::{KEPT, Outcome};
@@ -69,6 +70,10 @@ impl Client {
         let request = Command::request_with(request::GET_TOPIC_CONFIG, &header);
         let answer = self.call_as(&name_of(number), request).await.0?;
         self.is_at_master().then_some(())?;
+        // A master that catches up with the catalog refuses everybody, before it looks at the user.
+        if RefusalKind::of(&answer) == Some(RefusalKind::NotMaster) {
+            return None;
+        }
         if answer.code == response::NO_PERMISSION {
             assert!(
                 user != User::Created || self.user(number) != user,
