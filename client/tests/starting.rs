@@ -2,8 +2,12 @@
 
 use futures_util::future::join_all;
 use minimq_client::{ConsumerState, StartFrom};
+use minimq_protocol::code::request;
+use minimq_protocol::header::POLLING_TIMEOUT;
+use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 
 use crate::support::applications::writing;
+use crate::support::fake::{Fake, Reply};
 use crate::support::kinds::{KINDS, Member};
 use crate::support::scene::{Scene, queue};
 use crate::support::{Cluster, Seen, WAIT, ends};
@@ -42,6 +46,35 @@ async fn a_receiver_begins_at_its_start_and_not_at_its_first_call() {
     let receiver = builder.start().await.unwrap();
     scene.send(1..2).await;
     assert_eq!(receiver.receive(1, WAIT.0).await.unwrap()[0].body(), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_is_starting_until_its_broker_has_stored_where_it_begins() {
+    let fake = Fake::start("a").await;
+    fake.script(request::POP_MESSAGE, |_| Reply::Wait);
+    let builder = fake.client().await.receiver("G").subscribe("T", "*");
+    // The broker answers every other request, and the start gives up waiting.
+    let receiver = builder.start().await.unwrap();
+    assert_eq!(receiver.status().state, ConsumerState::Starting);
+    let is_for_topic = |request: &minimq_protocol::Command| request.ext.get("topic") == Some("T");
+    let first = fake.first("a receive", request::POP_MESSAGE, is_for_topic);
+    assert_eq!(first.await.ext.get(QUEUE_ENDS_FIELD), Some("0,0,0,0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ends_that_a_broker_names_after_the_start_of_a_receiver_do_not_count() {
+    let fake = Fake::start("a").await;
+    fake.script(request::GET_MAX_OFFSET, |_| Reply::Wait);
+    fake.script(request::POP_MESSAGE, |_| Reply::Code(POLLING_TIMEOUT));
+    let client = fake.client_builder().request_timeout(WAIT.0);
+    let builder = fake.client_of(client).await.receiver("G");
+    let _receiver = builder.subscribe("T", "*").start().await.unwrap();
+    WAIT.until_async("all ends are asked for", async || fake.waiting() == 4)
+        .await;
+    (0..4).for_each(|_| fake.answer_one());
+    let is_for_topic = |request: &minimq_protocol::Command| request.ext.get("topic") == Some("T");
+    let first = fake.first("a receive", request::POP_MESSAGE, is_for_topic);
+    assert_eq!(first.await.ext.get("initMode"), Some("0"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,15 +13,17 @@ use minimq_protocol::header::{
     LONGEST_INVISIBLE_MS, MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle,
     STALE,
 };
+use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_remoting::Responder;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::clients::{Admission, filter_for};
 use crate::consume::receive::{
-    Handle, MOST_ACKNOWLEDGED, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement,
+    Handle, MOST_ACKNOWLEDGED, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement, Start,
 };
 use crate::services::Broker;
+use crate::state::MAX_QUEUES;
 
 use super::context::{PendingResponse, RequestContext, admit, success};
 use super::sdk_client::{note_sign_of_life, sdk_identity};
@@ -48,6 +50,25 @@ fn within(field: &str, value: i64, least: i64, most: i64) -> Result<i64, Refusal
         .contains(&value)
         .then_some(value)
         .ok_or_else(why)
+}
+
+fn start_of(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
+    if header.init_mode == 0 {
+        return Ok(Start::Beginning);
+    }
+    let Some(ends) = request.ext.get(QUEUE_ENDS_FIELD) else {
+        return Ok(Start::End);
+    };
+    let ends = ends.split(',').take(MAX_QUEUES as usize).map(str::parse);
+    let ends = ends.collect::<Result<_, _>>().map_err(|_| {
+        Refusal::new(
+            response::INVALID_PARAMETER,
+            format!(
+                "{QUEUE_ENDS_FIELD} must have an offset for each queue, with commas between them"
+            ),
+        )
+    })?;
+    Ok(Start::EarlierEnds(ends))
 }
 
 /// Code 200050.
@@ -86,7 +107,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                         1,
                         LONGEST_INVISIBLE_MS,
                     )?,
-                    from_beginning: header.init_mode == 0,
+                    start: start_of(request, &header)?,
                     filter: filter_for(
                         header.exp.unwrap_or("*"),
                         header.exp_type,

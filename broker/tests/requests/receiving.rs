@@ -11,6 +11,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     POLLING_FULL, POLLING_TIMEOUT, PopMessageResponse, ReceiptHandle, STALE,
 };
+use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_protocol::message::MessageView;
 use minimq_testkit::wait::until_async;
 
@@ -745,6 +746,23 @@ async fn a_retry_of_a_topic_that_nobody_asks_for_counts_until_it_expires() {
         (texts(&scene.of("T", &[]).await), scene.lag().await),
         (vec![], 0)
     );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_first_request_begins_where_the_queues_ended_at_the_start() {
+    let scene = Scene::with(&["accessMessageInMemoryMaxRatio=0"], &["a", "b", "c"]).await;
+    let first = async |group, ends| {
+        let fields = [("initMode", "1"), (QUEUE_ENDS_FIELD, ends)];
+        scene.broker.call(pop(group, "T", &fields)).await
+    };
+    assert_eq!(texts(&got(&first("G", "1").await)), ["b0", "c0"]);
+    assert_eq!(first("Ahead", "9").await.code, POLLING_TIMEOUT);
+    scene.send("d").await;
+    assert_eq!(texts(&got(&first("Ahead", "0").await)), ["d0"]);
+    let refusal = first("Wrong", "1;2").await;
+    assert_eq!(refusal.code, response::INVALID_PARAMETER);
+    assert!(refusal.remark().contains(QUEUE_ENDS_FIELD));
     scene.broker.stop().await;
 }
 

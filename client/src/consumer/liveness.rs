@@ -86,6 +86,8 @@ impl Liveness {
 
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut silence = self.subscribe(poll);
+        // If the server may not hold the request, only its answer shows that it is done. A probe can overtake it.
+        let may_be_held = !poll.hold.is_zero();
         loop {
             let error = silence.borrow_and_update().clone();
             match error {
@@ -97,7 +99,7 @@ impl Liveness {
                 }
                 None => tokio::select! {
                     _ = silence.changed() => {}
-                    () = self.confirm(poll), if !poll.indicator.is_working() => {}
+                    () = self.confirm(poll), if may_be_held && !poll.indicator.is_working() => {}
                 },
             }
         }

@@ -7,3 +7,7 @@ pub mod verdicts;
 
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.
 pub const PROBE_FIELD: &str = "probe";
+
+/// In a receive that lets a new group begin at the end: where the queues ended when the consumer started. The offsets are in the
+/// order of the queue ids, with commas between them.
+pub const QUEUE_ENDS_FIELD: &str = "queueEnds";

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use crate::base::{Refusal, may_block};
 use crate::state::{Queue, Queues, Step};
 
+use super::exchange::Start;
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::read::unreadable;
 use super::worker::GroupWorker;
 
 impl GroupWorker {
     /// Begins those of the topic's `count` queues from which the group does not receive yet.
-    pub(super) fn begin_new_queues(&self, count: i32, from_beginning: bool) -> Result<(), Refusal> {
+    pub(super) fn begin_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
         let receives = &self.receives;
         let group = &*self.group;
         let topic = &*self.topic;
@@ -32,7 +33,7 @@ impl GroupWorker {
         self.begin_queues(
             ids.into_iter().map(QueueRef::Topic).collect(),
             version,
-            from_beginning,
+            start,
         )
     }
 
@@ -51,17 +52,12 @@ impl GroupWorker {
         let ids: Vec<_> = unfinished.into_iter().map(QueueRef::Retry).collect();
         let version = self.version_of(topic);
         let new = ids.iter().filter(|id| self.queue(**id, |_| ()).is_none());
-        self.begin_queues(new.copied().collect(), version, true)?;
+        self.begin_queues(new.copied().collect(), version, &Start::Beginning)?;
         Ok(ids)
     }
 
     /// Begins queues of one lane, unless it has another version by now. They begin at the group's ordinary offset if it has one.
-    fn begin_queues(
-        &self,
-        ids: Vec<QueueRef>,
-        version: u64,
-        from_beginning: bool,
-    ) -> Result<(), Refusal> {
+    fn begin_queues(&self, ids: Vec<QueueRef>, version: u64, start: &Start) -> Result<(), Refusal> {
         let Some((topic, _)) = ids.first().map(|id| self.stored_as(*id)) else {
             return Ok(());
         };
@@ -76,18 +72,32 @@ impl GroupWorker {
                     receives
                         .positions
                         .check_new_offset(group, topic, queue_id)?;
-                    if from_beginning {
-                        self.kept(id).start
-                    } else {
-                        may_block(|| receives.positions.exact_begin(group, topic, queue_id))
-                            .map_err(|error| unreadable(topic, queue_id, &error))?
-                    }
+                    self.first_offset(id, start)?
                 }
             };
             steps.push(id, Step::Begin(offset));
         }
         self.write(steps, || self.version_of(topic) == version)
             .map(drop)
+    }
+
+    /// Where the group begins in a queue in which it has no offset.
+    fn first_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
+        let (topic, queue_id) = self.stored_as(id);
+        let latest = match start {
+            Start::Beginning => 0,
+            Start::End => i64::MAX,
+            // A queue that is not listed was added after the consumer's start.
+            Start::EarlierEnds(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
+        };
+        let first = self.kept(id).start;
+        if latest <= first {
+            return Ok(first);
+        }
+        let positions = &self.receives.positions;
+        let usual = may_block(|| positions.exact_begin(&self.group, topic, queue_id))
+            .map_err(|error| unreadable(topic, queue_id, &error))?;
+        Ok(usual.min(latest))
     }
 
     /// The offsets that can be read.

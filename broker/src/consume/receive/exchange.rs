@@ -17,7 +17,7 @@ pub(crate) struct ReceiveRequest {
     /// 0: the request only stores where a new group begins.
     pub(crate) count: usize,
     pub(crate) invisible_ms: i64,
-    pub(crate) from_beginning: bool,
+    pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
     pub(crate) in_order: bool,
     pub(crate) renews: bool,
@@ -27,7 +27,15 @@ pub(crate) struct ReceiveRequest {
     pub(crate) sdk_client: Option<Arc<SdkClient>>,
 }
 
-/// What it gets.
+/// Where a group begins in a queue in which it has no offset.
+pub(crate) enum Start {
+    Beginning,
+    End,
+    /// As `End`, but not behind these offsets, which are by queue id. So a late request skips no message that has come meanwhile.
+    EarlierEnds(Vec<i64>),
+}
+
+/// What a request gets.
 #[derive(Default)]
 pub(crate) struct ReceivedBatch {
     pub(crate) records: Vec<Bytes>,

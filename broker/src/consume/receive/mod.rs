@@ -55,7 +55,7 @@ use crate::quota::Quotas;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
-pub(crate) use exchange::{ReceiveRequest, ReceivedBatch};
+pub(crate) use exchange::{ReceiveRequest, ReceivedBatch, Start};
 pub(crate) use holders::Consumer;
 pub(crate) use retries::origin_in;
 pub(crate) use sdk_clients::SdkIdentity;

@@ -147,7 +147,7 @@ impl GroupWorker {
         }
         let named = request.queue_id.map(QueueRef::Topic);
         if !round.has_begun_queues || named.is_none_or(|id| self.queue(id, |_| ()).is_none()) {
-            self.begin_new_queues(count, request.from_beginning)?;
+            self.begin_new_queues(count, &request.start)?;
         }
         let mut queues = match named {
             Some(id) => vec![id],

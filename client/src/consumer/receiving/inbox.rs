@@ -99,9 +99,21 @@ impl Inbox {
         self.settler.held.load(Ordering::Relaxed)
     }
 
-    /// Waits until the brokers know where the group begins in the subscribed topics.
+    /// Waits until the brokers know where the group begins in the subscribed topics. At a broker that has not even named the ends
+    /// of its queues by then, a new group reads from the beginning.
     pub(in crate::consumer) async fn begun(&self) {
-        _ = timeout(ANSWER_TIMEOUT, self.membership().health.all_tried()).await;
+        let all_tried = self.membership().health.all_tried();
+        if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
+            return;
+        }
+        let topics = self.membership().topics();
+        let state = &mut *self.state.lock();
+        state
+            .topics
+            .extend(topics.iter().map(|topic| topic.name().to_owned()));
+        for entry in state.sources.values() {
+            entry.source.miss_start();
+        }
     }
 
     /// Keeps the sources in line with subscriptions and routes, and their indicators up to date. Never returns.
@@ -140,7 +152,8 @@ impl Inbox {
         let mut former = std::mem::take(&mut state.sources);
         for topic in topics {
             let is_new = state.topics.insert(topic.name().to_owned());
-            let from = if is_new {
+            // Retries must all be consumed, even if the group starts at the end of its topics.
+            let from = if is_new && !topic.name().starts_with(name::RETRY_PREFIX) {
                 settings.from
             } else {
                 StartFrom::Beginning

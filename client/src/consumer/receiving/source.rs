@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     BEGIN_ONLY, MOST_RECEIVED, POLLING_FULL, POLLING_TIMEOUT, PopMessageRequest, PopMessageResponse,
 };
+use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_protocol::message::split_records;
 use minimq_protocol::{Command, sys_flag};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ use crate::consumer::status::ConsumerPart;
 use crate::delivery::Recipient;
 use crate::error::{Error, Result};
 use crate::filter::Subscription;
+use crate::queue_offsets;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SourceName {
@@ -90,12 +92,42 @@ impl Source {
         })
     }
 
+    /// The consumer's start is over, so the application may be sending already.
+    pub(super) fn miss_start(&self) {
+        self.begins_at_end.store(false, Ordering::Relaxed);
+    }
+
+    /// Where the queues end at the consumer's start, as [`QUEUE_ENDS_FIELD`] has it. `None`: a new group reads from the beginning.
+    async fn ends_at_start(&self) -> Result<Option<String>> {
+        let core = &self.settler.membership.core;
+        let SourceName { topic, broker_name } = &self.name;
+        if !self.begins_at_end.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let route = core.routes.get(topic);
+        let ends = route
+            .iter()
+            .flat_map(|route| route.readable.iter())
+            .filter(|queue| queue.broker_name == *broker_name)
+            .map(|queue| {
+                core.max_offset(
+                    queue_offsets::Source::Master,
+                    queue,
+                    core.settings.request_timeout,
+                )
+            });
+        let ends = try_join_all(Vec::from_iter(ends)).await;
+        let is_in_time = self.begins_at_end.swap(false, Ordering::Relaxed);
+        let ends = Vec::from_iter(ends?.iter().map(i64::to_string));
+        Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
+    }
+
     /// A stop does not end the request: the broker does, when this member leaves. So no message is left hidden.
     pub(super) async fn ask(&self, demand: Demand) -> Result<Answer> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;
         let SourceName { topic, broker_name } = &self.name;
-        let begins_at_end = self.begins_at_end.swap(false, Ordering::Relaxed);
+        let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
         let Some(subscription) = membership
             .subscription(topic)
@@ -122,7 +154,7 @@ impl Source {
             invisible_time: self.receiving.invisible.as_millis() as i64,
             poll_time: hold.as_micros().div_ceil(1000) as i64,
             born_time: now_ms(),
-            init_mode: begins_at_end.into(),
+            init_mode: ends.is_some().into(),
             exp_type: Some(subscription.expression_type()),
             exp: Some(subscription.expression()),
             order: self.receiving.in_order,
@@ -133,6 +165,9 @@ impl Source {
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
         if matches!(demand, Demand::BeginOnly) {
             request = request.with_ext(BEGIN_ONLY, "true");
+        }
+        if let Some(ends) = &ends {
+            request = request.with_ext(QUEUE_ENDS_FIELD, ends);
         }
         let poll = LongPoll {
             addr: &addr,
