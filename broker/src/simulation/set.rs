@@ -1,8 +1,11 @@
 //! One broker set, with its model and its audit. Sets share only the network.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use fastrand::Rng;
+
+use crate::services::Broker;
 
 use super::archive::ArchiveAudit;
 use super::audit::Audit;
@@ -25,6 +28,8 @@ pub(super) struct Set {
     pub(super) model: Shared<Model>,
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
+    /// The broker that was last seen to take messages.
+    last_master: Weak<Broker>,
     ticks: u32,
 }
 
@@ -44,6 +49,7 @@ impl Set {
             model,
             audit: Audit::default(),
             archive,
+            last_master: Weak::new(),
             ticks: 0,
         }
     }
@@ -73,9 +79,15 @@ impl Set {
             model.disturbed_ms = now_ms();
         }
         if let Some(master) = master {
-            let confirmed = master.confirmed();
-            self.audit.read_log(master.broker(), confirmed, &model);
-            self.archive.get().read_log(master.broker(), confirmed);
+            self.audit
+                .read_log(master.broker(), master.confirmed(), &model);
+            self.last_master = Arc::downgrade(master.broker());
+        }
+        // Slaves confirm the last segments of a master while it hands over. These release its log before the successor shows them.
+        let is_last_master =
+            |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
+        if let Some(host) = self.hosts.iter().find(is_last_master) {
+            self.archive.get().read_log(host.broker(), host.confirmed());
         }
         if self.ticks.is_multiple_of(TICKS_PER_COMPARISON) {
             self.audit.compare_tables(&self.hosts);
