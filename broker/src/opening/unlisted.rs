@@ -1,11 +1,12 @@
-//! A lost record of the journal may have listed a queue's only segment. Nothing would then stop readers from starting behind it.
+//! A lost record of the journal may have listed a queue's last segment. Later segments would then note a wrong end for that queue. If
+//! it was the only one, nothing would even stop readers from starting behind it.
 
 use minimq_store::Store;
 
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, long_hours};
 
-/// Takes all that has left the log of such queues for archived. The topic's note later says where they really begin.
+/// Takes all that has left the log for archived. The topic's note later says where a queue without a listed segment really begins.
 pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.listed_hours(topic) > 0);
@@ -29,8 +30,8 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
                 .get(&id)
                 .cloned()
                 .unwrap_or(ArchivedTopic::UNKNOWN_START..0);
-            let first = listed.start.max(tables.floors.first(&topic, id));
-            if listed.end <= first && entry.losses.skip(id, first) < queue.min_offset() {
+            let first_unlisted = listed.end.max(tables.floors.first(&topic, id));
+            if entry.losses.skip(id, first_unlisted) < queue.min_offset() {
                 unlisted.push((id, listed.start..queue.min_offset()));
             }
         }

@@ -4,6 +4,7 @@ use minimq_archive::Condition;
 use minimq_broker::internal::repair_journal;
 use minimq_common::temporary::TemporaryFolder;
 
+use super::super::support::send_request;
 use super::owners::adopt;
 use super::restores::restored;
 use super::*;
@@ -209,8 +210,56 @@ async fn readers_stop_where_a_queue_has_lost_its_only_segment_and_the_record_of_
     site.objects.set(Condition::Working);
     site.until_noted("queue 0 2 5").await;
     clean(&broker, written).await;
-    // A snapshot may have the segment's mark too.
     let name = site.segments().remove(0);
+    let broker = lose_object_and_record(&site, broker, &name).await;
+    assert_stops_at(&broker, 2).await;
+    let broker = broker.restart().await;
+    assert_stops_at(&broker, 2).await;
+    site.objects.set(Condition::Working);
+    assert_eq!(adopt(&broker).await.lost_messages, 3);
+    send(&broker, 5..6).await;
+    assert_eq!(numbers(&broker, "T").await, [5]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_segment_whose_record_was_lost_returns_after_later_uploads_of_other_queues() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    let mut archive_both = set_topic("T", MONTH);
+    for field in ["readQueueNums", "writeQueueNums"] {
+        archive_both.ext.set(field, "2");
+    }
+    done(&broker, archive_both).await;
+    send(&broker, 0..1).await;
+    until_archived(&broker, 1).await;
+    site.objects.set(Condition::Failing);
+    send(&broker, 1..3).await;
+    let written = end(&broker);
+    fill(&broker).await;
+    until_held(&broker).await;
+    site.objects.set(Condition::Working);
+    site.until_noted("queue 0 0 3").await;
+    clean(&broker, written).await;
+    let name = site.segments().remove(1);
+    let copy = site.objects.object(&name);
+    let broker = lose_object_and_record(&site, broker, &name).await;
+    site.objects.set(Condition::Working);
+    let mut to_other_queue = send_request("T", &[], "other");
+    to_other_queue.ext.set("queueId", "1");
+    done(&broker, to_other_queue).await;
+    until_async("the upload", async || site.segments().len() == 2).await;
+    assert_stops_at(&broker, 1).await;
+
+    site.objects.replace(&name, copy);
+    assert_eq!(adopt(&broker).await.lost_messages, 0);
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    broker.stop().await;
+}
+
+/// Restarts the broker with a repaired journal that lacks a segment. Its object is gone too, and the archive fails.
+async fn lose_object_and_record(site: &Site, broker: Harness, name: &str) -> Harness {
+    // A snapshot may have the segment's mark too.
     let mark = u64::from_str_radix(name.rsplit('-').next().unwrap(), 16).unwrap();
     let mark = [0, 7, 14, 21, 28].map(|shift| (mark >> shift) as u8 | 0x80);
     broker.create_topic("Later", 1).await;
@@ -225,16 +274,8 @@ async fn readers_stop_where_a_queue_has_lost_its_only_segment_and_the_record_of_
             std::fs::write(path, bytes).unwrap();
         }
         tokio::task::block_in_place(|| repair_journal(&keys)).unwrap();
-        site.objects.replace(&name, None);
+        site.objects.replace(name, None);
         site.objects.set(Condition::Failing);
     };
-    let broker = broker.restart_after(lose_both).await;
-    assert_stops_at(&broker, 2).await;
-    let broker = broker.restart().await;
-    assert_stops_at(&broker, 2).await;
-    site.objects.set(Condition::Working);
-    assert_eq!(adopt(&broker).await.lost_messages, 3);
-    send(&broker, 5..6).await;
-    assert_eq!(numbers(&broker, "T").await, [5]);
-    broker.stop().await;
+    broker.restart_after(lose_both).await
 }
