@@ -198,6 +198,16 @@ fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
 }
 
 #[test]
+fn a_repair_lists_a_change_whose_damage_makes_it_look_like_a_part_of_a_snapshot() {
+    let store = store();
+    let store = store.path();
+    // The second byte of the body is the record's kind.
+    change_record(store, "Middle", |record, body| record[body.start + 1] ^= 1);
+    let list = said(&repair(store));
+    assert!(list.contains("the settings of group \"Middle\""), "{list}");
+}
+
+#[test]
 fn a_repair_without_the_size_of_the_log_files_names_it_and_changes_nothing() {
     let store = store();
     let store = store.path();

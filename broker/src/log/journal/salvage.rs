@@ -21,9 +21,9 @@ impl Journal<StoreLog> {
         let state = &mut *self.lock();
         let gaps = state.gaps.clone();
         debug_assert!(gaps.iter().all(|gap| gap.cause != Cause::LaterRelease));
+        let snapshot = state.snapshot.clone();
         let is_in_snapshot = |gap: &Gap| {
-            state
-                .snapshot
+            snapshot
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
@@ -47,7 +47,9 @@ impl Journal<StoreLog> {
         let mut lacks_receipts = false;
         for gap in &gaps {
             let guess = self.guess(gap);
+            // The kind alone proves nothing, since its byte may be the damaged one.
             if !lacks_parts
+                && is_in_snapshot(gap)
                 && guess
                     .as_ref()
                     .is_some_and(|record| record.head.kind == Kind::Part)
