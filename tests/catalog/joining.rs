@@ -354,3 +354,43 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
     assert!(!has_user(&cluster, "broker-a", "alice") && !has_user(&cluster, "broker-b", "alice"));
     assert_says(&cluster.ok("cluster join broker-b"), &["is a member"]);
 }
+
+#[test]
+fn an_adoption_by_a_restored_store_revives_no_user_and_deletes_no_topic() {
+    let mut cluster = Setup::sets("a").users().start();
+    let broker = cluster.define_broker("b", 0);
+    let archive = format!("archiveLocation={}", cluster.folder("archive").display());
+    cluster.set_keys(&broker, [&archive, "archiveDelayMillis=0"]);
+    cluster.start(&broker);
+    cluster.settle();
+    for topic in ["Orders", "Kept"] {
+        cluster.ok(&format!(
+            "topic create {topic} -b broker-b --set reserve.time=720"
+        ));
+        send_one(&cluster, topic, "broker-b");
+    }
+    cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
+    cluster.write("passphrase", "a long enough passphrase");
+    cluster.ok("backup saved -b broker-b --users --passphrase-file passphrase");
+    cluster.ok("topic delete Orders");
+    cluster.ok("deleteUser -c DefaultCluster -u alice");
+    cluster.stop("b");
+    cluster.wipe("b");
+    cluster.ok("restore saved b --users --passphrase-file passphrase");
+    cluster.start("b");
+
+    WAIT.until("the adoption", || {
+        cluster.run("archiveAdopt -b broker-b --yes").status == 0
+    });
+    assert_eq!(
+        cluster.json("cluster status")["sets"][1]["standing"],
+        "outside"
+    );
+    cluster.ok("cluster join broker-b --prefer catalog");
+    cluster.stop("b");
+    cluster.start("b");
+    cluster.settle();
+    assert_eq!(stored_messages(&cluster, "Orders"), 1);
+    assert_eq!(stored_messages(&cluster, "Kept"), 1);
+    assert!(!has_user(&cluster, "broker-a", "alice") && !has_user(&cluster, "broker-b", "alice"));
+}
