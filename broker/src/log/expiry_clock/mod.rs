@@ -116,10 +116,12 @@ impl ExpiryClock {
         let mut origin = self.key_origin.lock();
         // The same times may be requested again later.
         origin.overridden.take_if(|times| *times != recorded);
-        if config.is_slave() {
-            origin.of_slave(&recorded)
-        } else {
+        if !config.is_slave() {
             origin.of_master(&recorded, config.store.file_reserved_time, offsets)
+        } else if config.store.enable_controller_mode {
+            origin.of_candidate(&recorded)
+        } else {
+            origin.of_slave(&recorded)
         }
     }
 

@@ -202,3 +202,25 @@ async fn the_log_keeps_its_time_under_a_new_master_until_a_request_lowers_it() {
         broker.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_slave_that_cannot_be_elected_has_a_shorter_time_than_its_master() {
+    for long in ["fileReservedTime=72", "fileReservedTime=90"] {
+        let (_server, name_server) = NameServer::default().start();
+        let site = Site::new();
+        let master = site.broker(&[&name_server, long]).await;
+        let slave = site
+            .broker(&[SLAVE[0], SLAVE[1], &name_server, "fileReservedTime=10"])
+            .await;
+        send(&master, 0..1).await;
+        fill(&master).await;
+        until_copied(&slave, &master).await;
+        master.stop().await;
+        let candidate = slave.restart_as(&["enableControllerMode=true"]).await;
+        site.pass_hours(20);
+        assert!(!is_a_log_file_due(&candidate), "{long}");
+        let slave = candidate.restart_as(&["enableControllerMode=false"]).await;
+        assert!(is_a_log_file_due(&slave), "{long}");
+        slave.stop().await;
+    }
+}
