@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use minimq_protocol::internal::catalog::map::{self, Read, Reason, Update};
 use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -98,13 +99,17 @@ impl Cluster {
     }
 
     pub(super) fn stop_waiting(&self, term: u64) {
-        let before = self.log.catch_up.advance(term, |phase| match phase {
-            Phase::Waiting => Phase::Stale,
-            other => other,
-        });
-        if before == Phase::Waiting {
+        if self.serve_with_copy(term) == Phase::Waiting {
             tracing::warn!("{}", self.why_not_following().unwrap_or_default());
         }
+    }
+
+    /// Returns the phase before.
+    fn serve_with_copy(&self, term: u64) -> Phase {
+        self.log.catch_up.advance(term, |phase| match phase {
+            Phase::Waiting => Phase::Stale,
+            other => other,
+        })
     }
 
     /// Returns when there is nothing more to do in this term.
@@ -166,6 +171,9 @@ impl Cluster {
             self.conclude(&work, Verdict::of(Standing::NoCatalog));
             return Ok(());
         }
+        if let Err(refusal) = self.serve_if_nothing_is_missing(work.term).await {
+            return self.take_answer(&mut work, Err(refusal));
+        }
         let read = self.next_read(&work, if work.has_content { POLL_MS } else { 0 });
         let answers = work.answers;
         drop(work);
@@ -175,6 +183,33 @@ impl Cluster {
             self.take_answer(&mut work, answer)?;
         }
         self.claim_places(&mut work).await
+    }
+
+    /// Reading and checking a large catalog would prolong a failover. So a new master that lacks no change serves meanwhile.
+    async fn serve_if_nothing_is_missing(&self, term: u64) -> Result<(), map::Refusal> {
+        // Only the whole catalog shows whether it continues the copy, and an operator may want to wait for that.
+        if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
+            return Ok(());
+        }
+        let own = self.copy().version();
+        let mut read = Read::default();
+        // Users travel beside the journal, and have the revision at which they last changed.
+        read.known = match self.replication.users {
+            Some(_) => self.users_version(),
+            None => own.clone(),
+        };
+        if own.is_none() || read.known.is_none() {
+            return Ok(());
+        }
+        let changes = self.name_servers.read(&read).await?;
+        let keys = changes.entries.iter().map(|entry| &entry.key);
+        let lacks_users = keys
+            .chain(&changes.removed)
+            .any(|key| matches!(Kind::split(key), Some((Kind::User, _))));
+        if changes.version == own && !changes.is_whole && !lacks_users {
+            self.serve_with_copy(term);
+        }
+        Ok(())
     }
 
     /// Reads and applies every change that the leader has acknowledged.

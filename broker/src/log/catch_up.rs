@@ -18,7 +18,7 @@ use super::Log;
 pub(crate) enum Phase {
     /// Requests wait until it has caught up.
     Waiting,
-    /// It has waited in vain. It serves, but drops no messages by a filter or a topic's time.
+    /// It serves, but drops no messages by a filter or a topic's time. It has waited in vain, or has yet to check its copy.
     Stale,
     /// It has caught up, or knows of no catalog.
     Current,
@@ -50,6 +50,8 @@ pub(crate) struct CatchUp {
     /// A name server has said that the cluster has a catalog.
     is_announced: AtomicBool,
     has_heard_name_server: AtomicBool,
+    /// This master had caught up as a slave.
+    was_current_slave: AtomicBool,
 }
 
 impl Log {
@@ -82,6 +84,7 @@ impl CatchUp {
             is_current: true.into(),
             is_announced: false.into(),
             has_heard_name_server: false.into(),
+            was_current_slave: false.into(),
         };
         catch_up.begin_term(catch_up.has_catalog());
         catch_up
@@ -100,6 +103,11 @@ impl CatchUp {
     /// Whether settings may drop messages.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Acquire)
+    }
+
+    /// Whether this master waits after a failover. After a start, its tables may also have been edited by hand.
+    pub(crate) fn waits_after_failover(&self) -> bool {
+        self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
     }
 
     pub(crate) fn state(&self) -> TermPhase {
@@ -140,6 +148,8 @@ impl CatchUp {
 
     /// This broker becomes master. In a handover it has all that the old master had.
     pub(crate) fn lead(&self, is_handover: bool) {
+        self.was_current_slave
+            .store(self.is_current(), Ordering::Release);
         self.begin_term(!is_handover && (self.copy.version().is_some() || !self.is_current()));
     }
 

@@ -37,6 +37,8 @@ use super::timers::Time;
 struct Way {
     catalogs: Arc<Mutex<Arc<LocalCatalogs>>>,
     is_cut: Arc<AtomicBool>,
+    /// It is cut only for reads of the whole catalog.
+    is_narrow: Arc<AtomicBool>,
     client: Client,
     routes: String,
 }
@@ -50,7 +52,9 @@ impl Way {
         };
         let no_leader =
             Refusal::new(Reason::NoLeader, "the test has cut the way").to_answer(request);
-        if is_cut() {
+        let reads_whole = request.code == request::READ_CATALOG
+            && Read::from_json(&request.body).is_ok_and(|read| read.known.is_none());
+        if is_cut() || reads_whole && self.is_narrow.load(Ordering::SeqCst) {
             return no_leader;
         }
         let answer = catalogs.answer(request).await;
@@ -122,6 +126,7 @@ impl Site {
         let way = Way {
             catalogs: Arc::default(),
             is_cut: Arc::default(),
+            is_narrow: Arc::default(),
             client: new_client().0,
             routes: routes.local_addr().to_string(),
         };
@@ -158,6 +163,7 @@ impl Site {
     async fn start(&mut self, set: &str, settings: &[&str]) -> (Harness, Way) {
         let way = Way {
             is_cut: Arc::default(),
+            is_narrow: Arc::default(),
             client: new_client().0,
             ..self.way.clone()
         };

@@ -142,3 +142,27 @@ async fn a_handover_does_not_wait_but_a_failover_does_and_so_does_its_slave() {
     until_report(&third, |report| report.serves).await;
     assert!(third.broker.groups.contains("New"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_master_serves_before_it_has_read_the_whole_catalog_only_if_it_lacks_no_change() {
+    for lacks_a_change in [false, true] {
+        let mut site = Site::new().await;
+        let (master, _) = site.member("a", &[]).await;
+        let keys = [SLAVE[0], SLAVE[1], "catalogWaitMillis=600000"];
+        let (slave, way) = site.member("a", &keys).await;
+        done(&master, set_group("Old")).await;
+        site.applied(&slave).await;
+        master.stop().await;
+        if lacks_a_change {
+            site.write(&[("group/New", "{}")]).await;
+        }
+        way.is_narrow.store(true, Ordering::SeqCst);
+        assert_eq!(elect(&slave, true).await.code, 0);
+        until_health_says(&slave, "the test has cut the way").await;
+        let early = report(&slave).await;
+        assert_eq!((early.serves, early.is_caught_up), (!lacks_a_change, false));
+        way.is_narrow.store(false, Ordering::SeqCst);
+        site.applied(&slave).await;
+        assert_eq!(slave.broker.groups.contains("New"), lacks_a_change);
+    }
+}
