@@ -12,12 +12,15 @@ use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::address::reserve;
 
+use crate::builds::send_rate;
 use crate::frames::Requests;
 use crate::options::CatalogOptions;
 use crate::output::tell;
 use crate::peer::call_once;
-use crate::ratios::{figures, in_turn, tell_header, tell_line, wait_until_quiet};
-use crate::suite::{Folder, Server, run_line};
+use crate::ratios::{
+    ROUNDS_PER_START, in_turn, tell_estimates, tell_header, tell_line, wait_until_quiet,
+};
+use crate::suite::{Folder, Server};
 
 /// The cluster that gets the catalog.
 const CLUSTER: &str = "DefaultCluster";
@@ -40,10 +43,11 @@ struct Set {
     brokers: Vec<Server>,
 }
 
-/// The figures of a set that was added.
+/// A set that was added.
 struct NewSet {
+    name: String,
+    broker: Server,
     ready_ms: f64,
-    sends_per_second: f64,
 }
 
 fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -252,7 +256,7 @@ impl<'o> Cluster<'o> {
         ))
     }
 
-    fn measure_new_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
+    fn add_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
         let begun = Instant::now();
         let broker = self.start_broker(name, 0, &[&format!("brokerClusterName={cluster}")])?;
         let wanted = if cluster == CLUSTER {
@@ -276,15 +280,10 @@ impl<'o> Cluster<'o> {
         let ready_ms = ms_since(begun);
         // The other sets now ask the new one for the readers of their topics, on the same cores.
         self.wait_until_quiet()?;
-        let line = format!(
-            "minimq-bench send --topic Bench-{name} --addr {} --warmup 0.5 --seconds {}",
-            broker.addr,
-            self.options.seconds.as_secs_f64()
-        );
-        let (sends, _) = run_line(&line, None)?;
         Ok(NewSet {
+            name: name.to_owned(),
+            broker,
             ready_ms,
-            sends_per_second: sends.rate(),
         })
     }
 }
@@ -299,27 +298,25 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
     let before = cluster.failovers_ms(0)?;
     cluster.init_catalog()?;
     let after = cluster.failovers_ms(before.len())?;
-    let mut added = 0;
-    let new_sets = in_turn(options.rounds.into(), |which| {
-        added += 1;
-        cluster.measure_new_set(&format!("new-{added}"), [CLUSTER, PLAIN_CLUSTER][which])
-    })?;
-    tell_header()?;
-    for (name, pairs) in [
-        (
-            "a new set is ready, ms",
-            figures(&new_sets, |set| set.ready_ms),
-        ),
-        (
-            "failover, ms",
-            after.into_iter().zip(before).map(Into::into).collect(),
-        ),
-        (
-            "send 1 KiB, 8×32, k/s",
-            figures(&new_sets, |set| set.sends_per_second / 1e3),
-        ),
-    ] {
-        tell_line((name, "no catalog", pairs))?;
+    let (mut ready_ms, mut sends) = (Vec::new(), Vec::new());
+    for round in 0..options.rounds {
+        let add =
+            |cluster_name| cluster.add_set(&format!("new-{round}-{cluster_name}"), cluster_name);
+        let sets = [add(CLUSTER)?, add(PLAIN_CLUSTER)?];
+        ready_ms.push(sets.each_ref().map(|set| set.ready_ms));
+        sends.extend(in_turn(ROUNDS_PER_START, |which| {
+            let NewSet { name, broker, .. } = &sets[which];
+            send_rate(
+                broker,
+                &format!("Bench-{name}"),
+                options.seconds.as_secs_f64(),
+            )
+        })?);
     }
-    Ok(())
+    tell_header()?;
+    tell_line(("a new set is ready, ms", "no catalog", ready_ms))?;
+    let failovers = after.into_iter().zip(before).map(Into::into).collect();
+    tell_line(("failover, ms", "no catalog", failovers))?;
+    tell(format_args!(""))?;
+    tell_estimates("a set without a catalog", [("send 1 KiB, 8×32", sends)])
 }

@@ -14,6 +14,8 @@ pub mod archive;
 #[doc(hidden)]
 pub mod bare_grpc;
 #[doc(hidden)]
+pub mod builds;
+#[doc(hidden)]
 pub mod catalog;
 #[doc(hidden)]
 pub mod cold;

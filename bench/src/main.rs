@@ -26,6 +26,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::BareGrpc(server) => return minimq_bench::bare_grpc::run(&server),
         Mode::Archive(load) => return minimq_bench::archive::run(&load),
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
+        Mode::Builds(load) => return minimq_bench::builds::run(&load),
         Mode::Catalog(load) => return minimq_bench::catalog::run(&load),
         Mode::Dedup(load) => return minimq_bench::dedup::run(&load),
         Mode::Numbered(load) => return minimq_bench::numbered::run(&load),

@@ -66,6 +66,31 @@ pub enum Mode {
     Quotas(QuotasOptions),
     /// Measures a large cluster with and without a catalog: the start of a new set, a failover, and sends.
     Catalog(CatalogOptions),
+    /// Compares the sends, drains and receives of two builds of the broker, in many short rounds.
+    Builds(BuildsOptions),
+}
+
+/// Options of `builds`.
+#[derive(Debug, Args)]
+pub struct BuildsOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub(crate) broker: PathBuf,
+    /// The mqbroker that it is compared with.
+    #[arg(long)]
+    pub(crate) baseline: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// How often both are started. Each start brings ten rounds of each load.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) starts: u16,
+    /// Messages of 1 KiB in each drain, and for each group that receives.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) messages: u64,
+    /// Length of each measured run of sends.
+    #[arg(long, default_value = "0.2", value_parser = seconds)]
+    pub(crate) seconds: Duration,
 }
 
 /// Options of `append-echo`.
@@ -111,11 +136,11 @@ pub struct CatalogOptions {
     /// How many masters are killed without a catalog, and again with one.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) failovers: u16,
-    /// How often a new set is started and sent to, with and without a catalog.
+    /// How often a new set is started, with and without a catalog. Each such pair brings ten rounds of sends.
     #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
     /// Length of each measured run of sends.
-    #[arg(long, default_value = "1", value_parser = seconds)]
+    #[arg(long, default_value = "0.2", value_parser = seconds)]
     pub(crate) seconds: Duration,
 }
 

@@ -9,6 +9,9 @@ use crate::suite::spread;
 /// A line of the table: what is measured, what it is compared with, and their figures in each round.
 pub(crate) type Line = (&'static str, &'static str, Vec<[f64; 2]>);
 
+/// How many short rounds a pair of servers gets before it is replaced by a new one.
+pub(crate) const ROUNDS_PER_START: u32 = 10;
+
 /// Measures `one(0)` and `one(1)` in each round. They take turns to go first.
 pub(crate) fn in_turn<T>(
     rounds: u32,
@@ -41,6 +44,31 @@ pub(crate) fn tell_line((name, other, pairs): Line) -> anyhow::Result<()> {
     tell(format_args!(
         "| {name} | {own} | {other} | {others} | {ratio} |"
     ))
+}
+
+/// The median of some numbers, and the bounds between which the true median lies with a confidence of 95 %.
+fn estimate(mut numbers: Vec<f64>) -> String {
+    numbers.sort_by(f64::total_cmp);
+    let count = numbers.len();
+    // How many numbers lie below the true median is binomial, with a standard deviation of half the root of their count.
+    let outside = (count as f64 / 2.0 - 1.96 * (count as f64).sqrt() / 2.0).max(0.0) as usize;
+    let [low, middle, high] = [outside, count / 2, count - 1 - outside].map(|at| numbers[at]);
+    format!("{middle:.3} ({low:.3}–{high:.3})")
+}
+
+/// Prints a table for loads with many rounds, whose lowest and highest round would say little.
+pub(crate) fn tell_estimates<const N: usize>(
+    baseline: &str,
+    loads: [(&str, Vec<[f64; 2]>); N],
+) -> anyhow::Result<()> {
+    tell(format_args!(
+        "| load | rounds | rate relative to {baseline}: median (95 % confidence) |\n|---|---|---|"
+    ))?;
+    for (name, pairs) in loads {
+        let ratios = Vec::from_iter(pairs.iter().map(|[own, other]| own / other));
+        tell_row(name, [ratios.len().to_string(), estimate(ratios)])?;
+    }
+    Ok(())
 }
 
 /// Calls `measure(system, round)` for each system in each round, and returns the results by system. Round 0 only warms up.
@@ -117,4 +145,16 @@ pub(crate) fn tell_ratios<const N: usize>(
 
 fn tell_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
     tell(format_args!("| {name} | {} |", cells.join(" | ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_estimate_of_a_hundred_numbers_spans_their_middle_fifth() {
+        let numbers = (1..=100).rev().map(f64::from).collect();
+        assert_eq!(estimate(numbers), "51.000 (41.000–60.000)");
+        assert_eq!(estimate(vec![2.0]), "2.000 (2.000–2.000)");
+    }
 }

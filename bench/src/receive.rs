@@ -297,6 +297,15 @@ fn own(server: &Server, name: &str, kind: Kind) -> System {
     }
 }
 
+/// The thousands of messages a second that a new group receives and acknowledges in batches.
+pub(crate) fn receive_rate(
+    server: &Server,
+    names: (&str, &str),
+    count: u64,
+) -> anyhow::Result<f64> {
+    Ok(own(server, "", Kind::Batches).drain(names, count, true)?.0)
+}
+
 /// Memory with very many messages in flight, and a start after a kill.
 fn many(options: &ReceiveOptions, mut server: Server) -> anyhow::Result<()> {
     let mib = |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
