@@ -89,6 +89,11 @@ impl Cluster {
         if applies_all {
             work.unapplied
                 .extend(content.entries.keys().cloned().chain(self.copy().keys()));
+            // A pending mark is not in the copy, and a rebuilt catalog does not have it either.
+            let is_gone = |key: &String| {
+                !work.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
+            };
+            self.view.lock().pending.retain(|key, _| !is_gone(key));
         }
         self.take_secrets(content);
         let applied = self.apply(work, content);

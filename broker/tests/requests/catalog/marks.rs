@@ -89,6 +89,29 @@ async fn a_set_that_has_taken_later_messages_closes_the_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_topic_opens_when_its_set_joins_a_rebuilt_catalog() {
+    let mut site = Site::new().await;
+    let (a, _) = site.member("a", &[]).await;
+    let (b, way) = site.member("b", &[]).await;
+    done(&b, create("T")).await;
+    way.cut(true);
+    done(&a, mark("T")).await;
+    site.pass(11);
+    b.send("T", &[], "late").await;
+    b.broker.settle().await;
+    way.cut(false);
+    until_health_says(&b, "so it is closed instead").await;
+
+    site.replace_catalogs(LocalCatalogs::default());
+    site.publish("second", Vec::new()).await;
+    until_health_says(&b, "a copy of another catalog").await;
+    site.join(&b).await;
+    assert_eq!(report(&b).await.pending.len(), 0);
+    b.send("T", &[], "new").await;
+    assert_eq!(texts(&b, "T").await, ["late", "new"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_that_has_missed_a_dropped_mark_has_to_join() {
     let mut site = Site::new().await;
     let (a, _) = site.member("a", &[]).await;
