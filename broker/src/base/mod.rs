@@ -27,6 +27,7 @@ pub(crate) use peers::{
     Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
     account_of, client_of,
 };
+pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;
 pub(crate) use saved_file::{SavedFile, decode_table, read_saved};
 pub(crate) use spawn::spawn;

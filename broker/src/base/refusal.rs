@@ -11,6 +11,9 @@ use minimq_protocol::internal::catalog::map;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store, StoreError};
 
+/// Begins the remark for a request that was interrupted between its steps.
+pub(crate) const PARTLY_DONE: &str = "only a part of the request is done, so repeat it";
+
 /// A request that is not done: answered with this code and remark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
@@ -70,6 +73,17 @@ impl Refusal {
             _ => return Self::new(response::MESSAGE_ILLEGAL, error.to_string()),
         };
         Self::unavailable(kind, error)
+    }
+
+    /// For a request whose earlier steps have taken effect. Its kind alone would say that nothing has changed.
+    pub(crate) fn after_a_part(self) -> Self {
+        if self.remark.starts_with(PARTLY_DONE) {
+            return self;
+        }
+        Self {
+            remark: format!("{PARTLY_DONE}: {}", self.remark).into(),
+            ..self
+        }
     }
 
     /// Whether a change of role or a stop is the reason, and no fault.

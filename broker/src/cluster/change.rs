@@ -9,7 +9,7 @@ use minimq_protocol::internal::catalog::map::{self, Proposal, Reason};
 use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::time::{Instant, timeout};
 
-use crate::base::{Refusal, may_block};
+use crate::base::{PARTLY_DONE, Refusal, may_block};
 use crate::log::PendingChange;
 
 use super::follow::LEADER_TIMEOUT;
@@ -112,10 +112,7 @@ impl Cluster {
                 .await
                 .map_err(|refusal| match done {
                     0 => refusal,
-                    _ => map::Refusal::new(
-                        refusal.reason,
-                        format!("only a part of the request is done, so repeat it: {refusal}"),
-                    ),
+                    _ => map::Refusal::new(refusal.reason, format!("{PARTLY_DONE}: {refusal}")),
                 })?;
         }
         Ok(())

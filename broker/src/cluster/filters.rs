@@ -157,7 +157,7 @@ impl Cluster {
             })
             .await?;
         // A deployment whose proposal has failed leaves a module without an entry.
-        may_block(|| self.filters.delete(name, version))
+        may_block(|| self.filters.delete(name, version)).map_err(Refusal::after_a_part)
     }
 
     pub(crate) async fn attach_filter(

@@ -154,6 +154,7 @@ impl Cluster {
         // Another request may have created the group again just now.
         work.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.catalog.delete_group(group, removes_offsets))
+            .map_err(Refusal::after_a_part)
     }
 
     pub(crate) async fn set_mode(

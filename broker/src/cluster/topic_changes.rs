@@ -75,7 +75,8 @@ impl Cluster {
         }
         Ok((
             remark,
-            may_block(|| self.catalog.set_topics(of_groups, sender.rights()))?,
+            may_block(|| self.catalog.set_topics(of_groups, sender.rights()))
+                .map_err(Refusal::after_a_part)?,
         ))
     }
 

@@ -143,6 +143,16 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
 
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
+fn seeds_with_rare_crossings_pass() {
+    let of_brokers = [1537, 5761].map(|seed| (seed, World::run as Course));
+    let of_clusters = [66, 710, 988].map(|seed| (seed, cluster::run as Course));
+    for (seed, course) in of_brokers.into_iter().chain(of_clusters) {
+        run(seed, course);
+    }
+}
+
+#[test]
+#[ignore = "a soak; .ci/run runs it"]
 fn a_seed_repeats_exactly() {
     let courses = [World::run as Course, cluster::run];
     for (seed, course) in seeds()

@@ -71,13 +71,10 @@ impl<L: JournalLog> Writer<'_, L> {
             self.begin()?;
         }
         let before = self.end();
-        let mut written = self.pack(Kind::Changes, changes, true).map(drop);
-        if let Err(Refusal { remark, .. }) = &mut written
-            && self.end() > before
-        {
-            *remark = format!("only a part of the request is done, so repeat it: {remark}").into();
+        match self.pack(Kind::Changes, changes, true) {
+            Err(refusal) if self.end() > before => Err(refusal.after_a_part()),
+            written => written.map(drop),
         }
-        written
     }
 
     /// Makes the journal the source of the tables, before it gets its first change.

@@ -269,8 +269,15 @@ impl ClientChange<'_> {
             .client
             .call(&master.clients, envelope, MASTER_TIMEOUT)
             .await;
-        let answer = answer
-            .map_err(|error| no_master(&format!("it does not answer this slave ({error})")))?;
+        let answer = answer.map_err(|error| {
+            if error.never_sent() {
+                return no_master(&format!("it does not answer this slave ({error})"));
+            }
+            Refusal::error(format!(
+                "The change was passed on to the master, which did not answer ({error}). It may have been made: look at the user, and \
+                 repeat the change if necessary"
+            ))
+        })?;
         match answer.code {
             response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
             code => Err(Refusal {
