@@ -64,16 +64,16 @@ impl KeyOrigin {
         recorded.iter().copied().filter(binds).collect()
     }
 
-    /// A slave that name servers may elect keeps all that its master keeps. Otherwise a failover would cut that time short.
-    pub(super) fn of_candidate(&self, recorded: &[LogTime]) -> Vec<LogTime> {
-        match recorded {
-            _ if self.overrides(recorded) => Vec::new(),
-            [] => vec![IMPLIED],
-            _ => recorded.to_vec(),
-        }
-    }
-
     fn overrides(&self, recorded: &[LogTime]) -> bool {
         self.overridden.as_deref() == Some(recorded)
+    }
+}
+
+/// A slave that name servers may elect keeps all that its master keeps, whatever its own key says. Otherwise a failover would cut that
+/// time short.
+pub(super) fn of_candidate(recorded: &[LogTime]) -> Vec<LogTime> {
+    match recorded {
+        [] => vec![IMPLIED],
+        _ => recorded.to_vec(),
     }
 }

@@ -119,7 +119,7 @@ impl ExpiryClock {
         if !config.is_slave() {
             origin.of_master(&recorded, config.store.file_reserved_time, offsets)
         } else if config.store.enable_controller_mode {
-            origin.of_candidate(&recorded)
+            log_times::of_candidate(&recorded)
         } else {
             origin.of_slave(&recorded)
         }

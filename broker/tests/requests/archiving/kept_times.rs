@@ -219,6 +219,8 @@ async fn only_a_slave_that_cannot_be_elected_has_a_shorter_time_than_its_master(
         let candidate = slave.restart_as(&["enableControllerMode=true"]).await;
         site.pass_hours(20);
         assert!(!is_a_log_file_due(&candidate), "{long}");
+        done(&candidate, set_key("fileReservedTime=9")).await;
+        assert!(!is_a_log_file_due(&candidate), "{long}");
         let slave = candidate.restart_as(&["enableControllerMode=false"]).await;
         assert!(is_a_log_file_due(&slave), "{long}");
         slave.stop().await;
