@@ -1,9 +1,7 @@
 //! What consumers of the client crate get through their filters.
 
-use std::time::Duration;
-
 use minimq::Cluster;
-use minimq_client::{Filter, Message, StartFrom};
+use minimq_client::{Error, Filter, Message, StartFrom};
 
 use super::harness::*;
 
@@ -22,7 +20,12 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
     WAIT.until_async("it has its queues", async || queues().len() == 2)
         .await;
     send(&client, "TopicA", 60..100).await;
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    WAIT.until_async("both queues wait for a filter server", async || {
+        let mut problems = consumer.status().problems;
+        problems.retain(|problem| matches!(problem.error, Error::NoFilterServer { .. }));
+        problems.len() == 2
+    })
+    .await;
     assert_eq!(got.len(), 0, "nothing passes by the filter");
     for queue in queues() {
         let offset = client.admin().consumer_offset("CG", &queue).await.unwrap();
