@@ -29,7 +29,7 @@ use minimq_testkit::{Keys, name_server};
 
 use super::journal::{commit, delete_topic, done, set_group};
 use super::limits::create;
-use super::support::{Harness, TIMEOUT, new_client, send_request};
+use super::support::{Harness, TIMEOUT, WITH_METRICS, new_client, send_request};
 use super::timers::Time;
 
 /// Answers requests about the catalog, and passes the others to a plain name server.

@@ -19,6 +19,12 @@ use minimq_testkit::{Keys, LocalBroker, ports};
 /// How long an answer may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
+pub(crate) const WITH_METRICS: &[&str] = &[
+    "metricsExporterType=PROM",
+    "metricsPromExporterHost=127.0.0.1",
+    "metricsPromExporterPort=0",
+];
+
 /// A running broker and a client of it.
 pub(crate) struct Harness {
     pub(crate) broker: Arc<Broker>,
@@ -264,6 +270,17 @@ impl Harness {
             .call(Command::request(request::GET_BROKER_RUNTIME_INFO))
             .await;
         KvTable::from_json(&answer.body).unwrap().table
+    }
+
+    /// The value of a metric with one series. The broker needs the settings [`WITH_METRICS`].
+    pub(crate) fn metric(&self, name: &str) -> i64 {
+        let addr = self.local.running().metrics_addr().unwrap();
+        let mut answer = ureq::get(format!("http://{addr}/metrics")).call().unwrap();
+        let page = answer.body_mut().read_to_string().unwrap();
+        let series = format!("{name}{{");
+        let line = page.lines().find(|line| line.starts_with(&series));
+        let (_, value) = line.expect(name).rsplit_once(' ').unwrap();
+        value.parse().unwrap()
     }
 
     /// Messages of queue 0 from an offset on.

@@ -92,7 +92,7 @@ async fn a_set_that_has_taken_later_messages_closes_the_topic() {
 async fn a_closed_topic_opens_when_its_set_joins_a_rebuilt_catalog() {
     let mut site = Site::new().await;
     let (a, _) = site.member("a", &[]).await;
-    let (b, way) = site.member("b", &[]).await;
+    let (b, way) = site.member("b", WITH_METRICS).await;
     done(&b, create("T")).await;
     way.cut(true);
     done(&a, mark("T")).await;
@@ -101,12 +101,18 @@ async fn a_closed_topic_opens_when_its_set_joins_a_rebuilt_catalog() {
     b.broker.settle().await;
     way.cut(false);
     until_health_says(&b, "so it is closed instead").await;
+    assert_ne!(b.metric("minimq_catalog_pending_entries"), 0);
 
     site.replace_catalogs(LocalCatalogs::default());
     site.publish("second", Vec::new()).await;
     until_health_says(&b, "a copy of another catalog").await;
     site.join(&b).await;
     assert_eq!(report(&b).await.pending.len(), 0);
+    assert_eq!(b.metric("minimq_catalog_pending_entries"), 0);
+    until_async("the metric of the revision", async || {
+        b.metric("minimq_catalog_applied_revision") == site.content().await.version.revision
+    })
+    .await;
     b.send("T", &[], "new").await;
     assert_eq!(texts(&b, "T").await, ["late", "new"]);
 }
