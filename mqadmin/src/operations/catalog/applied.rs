@@ -103,9 +103,9 @@ impl Wait<'_> {
         let Some(master) = set.master() else {
             return Some(match set.brokers.is_empty() {
                 true => Lag::Away("none of its brokers is registered".to_owned()),
-                false => {
-                    Lag::Behind("its slaves keep their settings until it has a master".to_owned())
-                }
+                false => Lag::Behind(
+                    "its slaves may keep their settings until it has a master".to_owned(),
+                ),
             });
         };
         if let Some(lag) = self.for_broker(master).await {
