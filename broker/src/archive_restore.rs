@@ -48,7 +48,9 @@ pub fn restore_archive(
     let restored = broker
         .replication
         .tend_journal()
-        .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)));
+        .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
+        // The next start cannot tell that the store comes from a backup, whose messages may have a longer time.
+        .and_then(|()| broker.log.record_expiry_terms());
     broker.log.export_all();
     let closed = broker.store.close();
     restored.map_err(refused)?;

@@ -314,6 +314,7 @@ impl Replication {
         blocking(move || ha.take_over_tables(is_clean)).await?;
         self.forwarding.end();
         self.slaves.lead(role, log_end);
+        self.log.expiry_clock.note_promotion();
         apply_role(&self.config, role, 0);
         self.log.catch_up.lead(is_clean && !self.role.is_elected());
         self.slaves.pass(&self.config.get());

@@ -11,12 +11,19 @@ pub(super) const IMPLIED: LogTime = LogTime {
     is_requested: false,
 };
 
+/// Who wrote the log before this master did.
+pub(super) enum Predecessor {
+    /// Its last run, with this `fileReservedTime`. Whoever has edited that means the new one.
+    LastRun { hours: i64 },
+    /// Perhaps itself, in a release that records no times.
+    Unknown,
+    /// The master that it has replaced, or whose backup it is.
+    OtherBroker,
+}
+
 /// How this member has come by its `fileReservedTime`.
 pub(super) struct KeyOrigin {
-    /// The value in its last run. Whoever has edited that means the new one.
-    pub(super) former_hours: Option<i64>,
-    /// A master without a former value may have its journal from a release that records no times.
-    pub(super) began_as_slave: bool,
+    pub(super) predecessor: Predecessor,
     /// The journal's times when a request set the key. The request replaces them.
     pub(super) overridden: Option<Vec<LogTime>>,
 }
@@ -41,9 +48,10 @@ impl KeyOrigin {
         if last.hours == hours {
             return recorded.to_vec();
         }
-        let was_own = match self.former_hours {
-            Some(former) => former == last.hours,
-            None => recorded.is_empty() && !self.began_as_slave,
+        let was_own = match self.predecessor {
+            Predecessor::LastRun { hours } => hours == last.hours,
+            Predecessor::Unknown => recorded.is_empty(),
+            Predecessor::OtherBroker => false,
         };
         if last.is_requested || !was_own {
             times.push(LogTime {

@@ -21,6 +21,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::system::read_proc;
 use minimq_store::Store;
+use minimq_store::backup::RESTORED;
 use minimq_store::internal::FileAges;
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +31,7 @@ use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Ages, ExpiryEdit, ExpiryTerms, LogTime};
 
 use history::History;
-use log_times::{IMPLIED, KeyOrigin};
+use log_times::{IMPLIED, KeyOrigin, Predecessor};
 use watch::{HOUR_MS, Sample, Suspension, Watch};
 
 const FILE: &str = "clock.txt";
@@ -67,9 +68,14 @@ impl ExpiryClock {
         if !journal.is_source() && hours != IMPLIED.hours && terms.log_times().is_empty() {
             terms.apply(ExpiryEdit::LogTimes(vec![LogTime { hours, ..IMPLIED }]));
         }
+        let is_restored = keys.store.store_path_root_dir.join(RESTORED).exists();
+        let predecessor = match history.as_ref().and_then(|history| history.log_hours) {
+            Some(hours) => Predecessor::LastRun { hours },
+            None if is_restored => Predecessor::OtherBroker,
+            None => Predecessor::Unknown,
+        };
         let key_origin = Mutex::new(KeyOrigin {
-            former_hours: history.as_ref().and_then(|history| history.log_hours),
-            began_as_slave: keys.is_slave(),
+            predecessor,
             overridden: None,
         });
         let watch = Mutex::new(Watch::new(
@@ -105,6 +111,14 @@ impl ExpiryClock {
             }
         }
         Ok(ages)
+    }
+
+    /// Call this before a slave becomes master. Whoever has lowered its key meant one copy, and not the messages of the whole set.
+    pub(crate) fn note_promotion(&self) {
+        *self.key_origin.lock() = KeyOrigin {
+            predecessor: Predecessor::OtherBroker,
+            overridden: None,
+        };
     }
 
     /// The times that bind this member.

@@ -64,7 +64,7 @@ impl Log {
     }
 
     /// Waits for the disk.
-    fn record_expiry_terms(&self) -> Result<(), Refusal> {
+    pub(crate) fn record_expiry_terms(&self) -> Result<(), Refusal> {
         let mut writer = self.writer()?;
         for edit in self.unrecorded_terms() {
             if !writer.is_from_log() {

@@ -8,6 +8,7 @@ use super::super::promotion::elect;
 use super::super::receiving::pop;
 use super::clocks::{expiry_round, is_a_log_file_due};
 use super::members::until_copied;
+use super::owners::backup_of;
 use super::restores::restored;
 use super::*;
 
@@ -224,5 +225,56 @@ async fn only_a_slave_that_cannot_be_elected_has_a_shorter_time_than_its_master(
         let slave = candidate.restart_as(&["enableControllerMode=false"]).await;
         assert!(is_a_log_file_due(&slave), "{long}");
         slave.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_was_lowered_at_a_slave_does_not_shorten_the_time_after_its_promotion() {
+    const LONG: &str = "fileReservedTime=90";
+    const SHORT: &str = "fileReservedTime=10";
+    for is_requested in [false, true] {
+        let (_server, name_server) = NameServer::default().start();
+        let site = Site::new();
+        let master = site.broker(&[&name_server, LONG]).await;
+        let mut slave = site.broker(&[SLAVE[0], SLAVE[1], &name_server, LONG]).await;
+        send(&master, 0..1).await;
+        fill(&master).await;
+        until_copied(&slave, &master).await;
+        master.stop().await;
+        if is_requested {
+            done(&slave, set_key(SHORT)).await;
+        } else {
+            slave = slave.restart_as(&[SHORT]).await;
+        }
+        assert_eq!(elect(&slave, true).await.code, 0);
+        site.pass_hours(20);
+        assert!(!is_a_log_file_due(&slave), "requested: {is_requested}");
+        site.pass_hours(71);
+        clean(&slave, 0).await;
+        slave.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_keeps_the_default_time_under_a_lower_key() {
+    for restores_archive in [false, true] {
+        let site = Site::new();
+        let lost = site.broker(&["fileReservedTime=72"]).await;
+        done(&lost, set_topic("T", MONTH)).await;
+        send(&lost, 0..1).await;
+        until_archived(&lost, 1).await;
+        fill(&lost).await;
+        let folder = backup_of(&lost);
+        lost.stop().await;
+        let broker = if restores_archive {
+            restored(&site, folder, &[]).await.0
+        } else {
+            site.time.broker_in(folder, &EAGER).await
+        };
+        site.pass_hours(20);
+        assert!(!is_a_log_file_due(&broker), "archive: {restores_archive}");
+        site.pass_hours(53);
+        until_async("the expiry", async || is_a_log_file_due(&broker)).await;
+        broker.stop().await;
     }
 }
