@@ -567,7 +567,9 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_reported() {
     assert_eq!(offsets("done").iter().sum::<f64>(), 1.0);
     assert_eq!(offsets("stuck").iter().sum::<f64>(), 0.0);
 
-    // Only one read of 32 is timed.
+    // Only one read of 32 is timed. On the consumers' connection, each of those could be a pull.
+    let sender = Client::connect(cluster.name_server()).await.unwrap();
+    let producer = sender.producer("sellers").build().await.unwrap();
     for _ in 0..100 {
         producer.send(Message::new("Orders", "x")).await.unwrap();
     }
