@@ -21,7 +21,7 @@ use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::plain::{BadBlock, Blocks, Part};
-use super::range::{CopyStart, LogMismatch};
+use super::range::{CopyStart, LogMismatch, Range};
 use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
 
@@ -253,6 +253,7 @@ impl<'b> LogCopy<'b> {
         // A master that restores its log decides by itself what its consumers see, and when it is intact.
         let is_slave = self.ha.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
+        let mut has_recovered = false;
         loop {
             self.read(&mut stream, &mut received).await?;
             // Append the data that arrived before an error or a final frame.
@@ -275,12 +276,16 @@ impl<'b> LogCopy<'b> {
             if !self.is_compared && logs_match {
                 self.adopt_epochs().await?;
                 self.is_compared = true;
-                self.ha.master.set_trouble(None);
             }
             if self.is_compared && is_slave {
                 self.ha.slaves.master_confirms(self.protocol.confirmed());
             }
             self.append().await?;
+            // A slave that connects but cannot store anything is still in trouble.
+            if !has_recovered && self.is_compared && self.has_grown_or_lacks_nothing() {
+                has_recovered = true;
+                self.ha.master.set_trouble(None);
+            }
             decoded?;
             let end = self.safe_end().await;
             // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
@@ -298,6 +303,11 @@ impl<'b> LogCopy<'b> {
                 blocking(move || store.log_store().note_intact()).await?;
             }
         }
+    }
+
+    fn has_grown_or_lacks_nothing(&self) -> bool {
+        let end = self.ha.store.log().max_offset().get();
+        end > self.start.own.end || end >= self.master_end
     }
 
     /// End of the slave's log; with `SYNC_FLUSH`, of the part that is on disk.
@@ -452,10 +462,12 @@ impl<'b> LogCopy<'b> {
         // Offset and length of a record that is damaged in the master's own log.
         let mut damaged = None;
         loop {
-            let end = match log.min_offset().get() {
-                // An empty log begins where the master's does.
-                ..0 => PhysicalOffset(begin),
-                _ => log.max_offset(),
+            // An empty log begins where the master's does.
+            let is_empty = Range::of(log).is_empty();
+            let end = if is_empty {
+                PhysicalOffset(begin)
+            } else {
+                log.max_offset()
             };
             let at = |offset: i64| usize::try_from(offset - begin).unwrap_or(0);
             let until = damaged.map_or(records.len(), |(offset, _)| at(offset));
@@ -482,6 +494,13 @@ impl<'b> LogCopy<'b> {
                         );
                         damaged = Some((at.get(), size));
                         continue;
+                    }
+                    // An earlier attempt has fixed where this log begins, and the master has deleted that part since.
+                    Err(ReplicaError::WrongPlace { at, end })
+                        if is_empty && at.get() % log.file_size() == 0 =>
+                    {
+                        let (first, end) = (at.get(), end.get());
+                        return Err(LogMismatch::Deleted { first, end }.into());
                     }
                     appended => appended?,
                 },

@@ -291,11 +291,7 @@ impl Follower<'_> {
             self.ha.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
-        let log = self.ha.store.log();
-        let own = Range {
-            first: log.min_offset().get().max(0),
-            end: log.max_offset().get(),
-        };
+        let own = Range::of(self.ha.store.log());
         let (start, master_end) = match &master_log {
             Some(master_log) => {
                 let part = self.ha.store.log_store().epochs();

@@ -1,6 +1,6 @@
 //! Decides from which offset a slave copies, and whether its log is the beginning of its master's. Pure functions.
 
-use minimq_store::{Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
+use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
 use super::frame::MasterLog;
 
@@ -15,6 +15,16 @@ pub(super) struct Range {
 }
 
 impl Range {
+    pub(super) fn of(log: &CommitLog) -> Self {
+        let end = log.max_offset().get();
+        let first = match log.min_offset().get() {
+            // It has no file yet.
+            ..0 => end,
+            first => first,
+        };
+        Self { first, end }
+    }
+
     pub(super) fn is_empty(self) -> bool {
         self.end <= self.first
     }
@@ -61,7 +71,7 @@ fn first_offset_to_request(own: Range, theirs: Range, compared: i64) -> Result<i
     // A RocketMQ master answers 0 with its last file only. So a new slave requests offset 1, and adds the first byte itself:
     // it is 0 in every log.
     let lowest = own.first.max(theirs.first).max(1);
-    if own.is_empty() {
+    if own.end == 0 {
         return Ok(if theirs.end > 0 {
             theirs.first.max(1)
         } else {
@@ -197,6 +207,7 @@ mod tests {
             (range(95, 100), range(0, 900), 95),
             (range(0, 100), range(95, 900), 95),
             (range(0, 100), range(100, 900), 100),
+            (range(100, 100), range(0, 900), 100),
         ] {
             assert_eq!(
                 first_offset_to_request(own, theirs, 10),

@@ -1,7 +1,11 @@
 //! A mini-MQ slave and its mini-MQ master: they compare the epochs of their logs, and the slave has to authenticate.
 
+use std::sync::Arc;
+
+use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_store::Beginning;
+use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -90,6 +94,33 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
         until_async("the copy", async || end(&slave) == end(&master)).await;
         assert_eq!(std::fs::read(&path).unwrap()[1_000], b'x');
     }
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_slave_begins_anew_if_its_master_has_deleted_the_file_that_it_had_no_room_for() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[FILES, &name_server]).await;
+    for _ in 0..8 {
+        master.send("T", &[], &"x".repeat(9_000)).await;
+    }
+    master.broker.settle().await;
+    let disk = Arc::new(SimulatedDisk::new());
+    disk.set_capacity(Some(60_000));
+    let mut environment = Environment::default();
+    environment.disk = disk.clone();
+    let keys = [SLAVE[0], SLAVE[1], FILES, &name_server];
+    let slave = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &keys).await;
+    trouble(&slave, &["no next commit-log file"]).await;
+
+    let log = master.broker.store.log();
+    log.delete_oldest_file().unwrap().unwrap();
+    let begins_anew = slave.broker.start_again.cancelled();
+    tokio::time::timeout(TIMEOUT, begins_anew).await.unwrap();
+    disk.set_capacity(None);
+    let slave = slave.restart().await;
+    until_async("the copy", async || end(&slave) == end(&master)).await;
     slave.stop().await;
     master.stop().await;
 }
