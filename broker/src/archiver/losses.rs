@@ -117,11 +117,18 @@ impl Archiver {
         }
         let noted_end = note.outer.last().map_or(note.floor.below, |last| last.to);
         let log_start = self.store.log().min_offset().get();
-        match self.store.queues().get(topic, queue_id) {
-            Some(queue) if noted_end > 0 && queue.physical_end().min(log_start) <= noted_end => {
-                queue.min_offset()
-            }
-            _ => floor,
+        let Some(queue) = self.store.queues().get(topic, queue_id) else {
+            return floor;
+        };
+        let deleted_below = match queue.physical_end() {
+            // A queue whose files have expired no longer knows where its last message was.
+            0 => log_start,
+            end => end.min(log_start),
+        };
+        if noted_end > 0 && deleted_below <= noted_end {
+            queue.min_offset()
+        } else {
+            floor
         }
     }
 
