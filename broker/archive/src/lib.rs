@@ -24,4 +24,6 @@ pub use place::{
 };
 pub use read::{Figures, Gap, KeyQuery, Reader, SpillSpace, Topic, is_loss};
 pub use segment::scan;
-pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};
+pub use segment::{
+    Block, Description, Entry, Segment, SegmentWriter, copy_beginning, describe, verify,
+};

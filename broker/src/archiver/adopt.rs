@@ -89,6 +89,7 @@ impl Archiver {
                 let open = self.open_note(&mut notes, &topic).await?;
                 self.find_unknown_starts(&topic, &open.note).await?;
             }
+            adopted.added += self.list_beginnings(&topic, &objects[&topic]).await?;
             self.refill(&topic, &segments).await?;
             adopted.lost_messages += self.give_up(&topic, segments).await?;
             if self.is_in_use(&topic) {

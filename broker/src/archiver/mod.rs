@@ -9,7 +9,7 @@
 //! | `build`, `upload` | makes a segment, stores it, and lists it | the master |
 //! | `age`, `expiry`, `deletion` | hides old segments, retires them after a grace period, and deletes their objects | the master |
 //! | `note` | what the archive itself knows of a topic | the master |
-//! | `audit`, `relist`, `refill` | closes holes, with unlisted objects or from the log | the master |
+//! | `audit`, `relist`, `overlap`, `refill` | closes holes, with unlisted objects or from the log | the master |
 //! | `status`, `verify`, `orphans`, `adopt`, `losses`, `recover`, `restore` | what operators ask for | |
 //!
 //! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the journal lists it.
@@ -27,6 +27,7 @@ mod losses;
 mod marker;
 mod note;
 mod orphans;
+mod overlap;
 mod recover;
 mod refill;
 mod relist;

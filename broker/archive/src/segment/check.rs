@@ -1,13 +1,13 @@
-//! Reads a segment past the caches: to list it again, or to verify it.
+//! Reads a segment past the caches: to list it or its beginning again, or to verify it.
 
 use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::index::{Index, Trailer};
+use super::index::{BlockInfo, Index, Trailer};
 use super::keys::Page;
-use super::{Block, SIGNATURE_LENGTH, Segment, signature};
+use super::{Block, SIGNATURE_LENGTH, Segment, SegmentWriter, signature};
 use crate::place::{Object, Place};
 
 /// So many bytes are verified with one request.
@@ -67,25 +67,46 @@ pub async fn describe(place: &Place, object: &Object) -> io::Result<Option<Descr
 pub async fn verify(place: &Place, topic: &str, segment: &Segment) -> io::Result<Description> {
     let name = segment.name(topic);
     let index = Index::read(place, &name, segment).await?;
-    let mut chunks = Chunks {
-        place,
-        name: &name,
-        length: segment.length,
-        rest: Bytes::new(),
-    };
+    let mut chunks = Chunks::new(place, &name, segment);
     if chunks.next(0..SIGNATURE_LENGTH).await? != signature() {
         return Err(place.damaged(&name, "it does not begin as a segment does"));
     }
     for &block in &index.blocks {
-        let packed = chunks.next(block.range()).await?;
-        let unpacked = place.compute(move || Block::unpack(&block, &packed).map(drop));
-        unpacked.await?.map_err(|how| place.damaged(&name, &how))?;
+        chunks.next_block(block).await?;
     }
     for page in &index.pages {
         Page::parse(page, chunks.next(page.range()).await?)
             .map_err(|how| place.damaged(&name, how))?;
     }
     Ok(Description::of(topic, *segment, &index))
+}
+
+/// Makes a segment with this mark of the records that another one has below a log offset.
+pub async fn copy_beginning(
+    place: &Place,
+    whole: &Description,
+    below: i64,
+    mark: u64,
+) -> io::Result<(Bytes, Segment)> {
+    let Description { topic, segment, .. } = whole;
+    let name = segment.name(topic);
+    let index = Index::read(place, &name, segment).await?;
+    let mut chunks = Chunks::new(place, &name, segment);
+    let mut writer = SegmentWriter::new(topic, segment.from..below, mark);
+    for &info in &index.blocks {
+        let block = chunks.next_block(info).await?;
+        for entry in block.entries_from(0) {
+            if entry.log_offset < below {
+                writer.push(&block.record(entry))?;
+            }
+        }
+    }
+    // A queue without a record in the copy ends where it begins in the original.
+    let starts = whole
+        .queues
+        .iter()
+        .map(|(id, offsets)| (*id, offsets.start));
+    Ok(writer.finish(&Vec::from_iter(starts)))
 }
 
 /// Reads adjacent ranges of an object with few requests.
@@ -96,7 +117,24 @@ struct Chunks<'a> {
     rest: Bytes,
 }
 
-impl Chunks<'_> {
+impl<'a> Chunks<'a> {
+    fn new(place: &'a Place, name: &'a str, segment: &Segment) -> Self {
+        Self {
+            place,
+            name,
+            length: segment.length,
+            rest: Bytes::new(),
+        }
+    }
+
+    async fn next_block(&mut self, info: BlockInfo) -> io::Result<Block> {
+        let packed = self.next(info.range()).await?;
+        let unpacked = self.place.compute(move || Block::unpack(&info, &packed));
+        unpacked
+            .await?
+            .map_err(|how| self.place.damaged(self.name, &how))
+    }
+
     async fn next(&mut self, range: Range<u64>) -> io::Result<Bytes> {
         let wanted = (range.end - range.start) as usize;
         if self.rest.len() < wanted {

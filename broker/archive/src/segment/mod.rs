@@ -8,7 +8,7 @@ pub mod scan;
 mod writer;
 
 pub use self::block::{Block, Entry};
-pub use self::check::{Description, describe, verify};
+pub use self::check::{Description, copy_beginning, describe, verify};
 pub(crate) use self::index::{BlockInfo, Index};
 pub use self::writer::SegmentWriter;
 

@@ -76,6 +76,46 @@ async fn readers_stop_at_any_hole_until_it_is_counted_and_its_object_can_return(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_can_return_after_its_end_was_uploaded_again() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    site.objects.set(Condition::Failing);
+    done(&broker, set_topic("T", MONTH)).await;
+    send(&broker, 0..2).await;
+    let written = end(&broker);
+    fill(&broker).await;
+    send(&broker, 2..3).await;
+    until_held(&broker).await;
+    broker.broker.store.log_store().flush().unwrap();
+    broker.broker.settle().await;
+    site.objects.set(Condition::Working);
+    site.until_noted("queue 0 0 3").await;
+    clean(&broker, written).await;
+    let [name] = &site.segments()[..] else {
+        panic!("one segment has all messages");
+    };
+    let object = site.objects.object(name);
+    site.objects.replace(name, None);
+    assert_eq!(adopt(&broker).await.lost_messages, 2);
+    assert_eq!(numbers(&broker, "T").await, [2]);
+    until_async("the upload of its end", async || site.segments().len() == 1).await;
+
+    site.objects.replace(name, object);
+    adopt(&broker).await;
+    assert_eq!(status_of_t(&broker).await.lost_messages, 0);
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    assert_eq!(verify(&broker).await.faults, []);
+    broker.stop().await;
+
+    // A restore prefers the whole object to its two parts.
+    let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+    assert_eq!(orphans(&broker, true).await, 2);
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_adoption_gives_up_a_hole_that_no_reader_has_met() {
     let site = Site::new();
     let original = site.broker_with_three_segments(&[]).await;
