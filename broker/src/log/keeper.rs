@@ -4,12 +4,15 @@
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::PhysicalOffset;
+use minimq_store::{PhysicalOffset, internal};
 
 use crate::base::Refusal;
 use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 use super::Log;
+
+/// With room for fewer log files than this, the reserve is about to be reached.
+const FEW_FILES: i64 = 4;
 
 impl Log {
     /// Has the next tick write a snapshot, for a slave whose log has none.
@@ -109,11 +112,19 @@ impl Log {
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
         let holds_back = self.store.cleaner().is_held_back()
+            || self.will_soon_hold_back(writer)
             || self
                 .slave_wants_to_delete()
                 .is_some_and(|below| writer.has_snapshot_below(below));
         self.snapshot_wanted.load(Ordering::Acquire)
             || writer.is_snapshot_due(self.store.log().file_size(), holds_back)
+    }
+
+    /// Growing queues can take the room of a whole log file out of the reserve. So the snapshot leaves the oldest file before that.
+    fn will_soon_hold_back(&self, writer: &Writer<'_, StoreLog>) -> bool {
+        let log = self.store.log();
+        internal::room(&self.store) < FEW_FILES * log.file_size()
+            && writer.has_snapshot_below(log.next_file_start(log.min_offset()).get())
     }
 
     /// One tick. A master also calls `write_more`. Waits for the disk.
