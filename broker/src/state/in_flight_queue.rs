@@ -152,10 +152,13 @@ impl Queue {
         (offset < start + i64::from(run.len)).then_some(*run)
     }
 
-    pub(crate) fn claim(&self, offset: i64, pop_ms: i64) -> Claim {
+    pub(crate) fn claim(&self, offset: i64, pop_ms: i64, now_ms: i64) -> Claim {
         match self.pending_at(offset) {
             Some(run) if run.taken_ms == 0 => Claim::Unknown,
             Some(run) if pop_ms < run.taken_ms => Claim::Stale,
+            // No renewal of this delivery can have that time. A clock that was ahead gave it to a message that had this offset before a
+            // deletion or a failover.
+            Some(run) if pop_ms > run.taken_ms && pop_ms > run.due_ms.min(now_ms) => Claim::Unknown,
             Some(run) => Claim::Current(run),
             None if (0..self.cursor).contains(&offset) => Claim::Ended,
             None => Claim::Unknown,

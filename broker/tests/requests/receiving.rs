@@ -341,6 +341,25 @@ async fn stale_foreign_and_damaged_handles_get_a_clear_answer_and_change_nothing
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handle_from_a_clock_that_was_ahead_ends_no_message_of_a_recreated_topic() {
+    for (step_ms, pause_ms) in [(500, 0), (5_000, 6_000)] {
+        let scene = Scene::with(&[], &["old"]).await;
+        let old = scene.at(0, &[]).await;
+        scene.done(delete_topic("T")).await;
+        scene.time.manual.step_ms(-step_ms);
+        scene.broker.create_topic("T", 1).await;
+        scene.send("new").await;
+        let new = got(&scene.broker.call(pop("G", "T", &[])).await);
+        assert_eq!(texts(&new), ["new0"]);
+        scene.time.manual.step_ms(pause_ms);
+        let answer = scene.broker.call(old[0].ack()).await;
+        assert_eq!(answer.code, response::NO_MESSAGE, "{step_ms}");
+        assert_eq!(texts(&scene.at(10_000, &[]).await), ["new1"]);
+        scene.broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_ends_exactly_its_messages_and_an_idle_group_writes_nothing() {
     let scene = Scene::with(&[], &["a", "b", "c"]).await;
     let all = scene.at(0, &[]).await;

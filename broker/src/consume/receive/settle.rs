@@ -116,11 +116,12 @@ impl GroupWorker {
         mut gone: Option<&mut HashSet<(QueueRef, i64)>>,
     ) -> Result<Settled, Refusal> {
         let mut settled = Settled::default();
+        let now_ms = self.receives.clock.now_ms();
         for same in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
             let id = QueueRef::from_wire(same[0].queue_id);
             let claims = self.queue(id, |queue| {
                 same.iter()
-                    .map(|handle| queue.claim(handle.offset, handle.pop_ms))
+                    .map(|handle| queue.claim(handle.offset, handle.pop_ms, now_ms))
                     .collect::<Vec<_>>()
             });
             for (handle, claim) in same
