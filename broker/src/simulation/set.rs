@@ -12,7 +12,7 @@ use super::audit::Audit;
 use super::host::Host;
 use super::model::Model;
 use super::network::Network;
-use super::scenario::Scenario;
+use super::scenario::{Roles, Scenario};
 use super::{Shared, now_ms, tables};
 
 /// Reading all tables takes long, and a difference rarely heals.
@@ -28,7 +28,7 @@ pub(super) struct Set {
     pub(super) model: Shared<Model>,
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
-    /// The broker that was last seen to take messages.
+    /// The broker that was last seen as master.
     last_master: Weak<Broker>,
     ticks: u32,
 }
@@ -58,6 +58,16 @@ impl Set {
         self.hosts.iter().position(Host::takes_messages)
     }
 
+    /// It may take no messages yet, and still confirm what its predecessor has written.
+    fn elected_master(&self) -> Option<&Host> {
+        if self.scenario.roles != Roles::Elected {
+            return None;
+        }
+        let id = self.network.get().elected_set().master?;
+        let host = self.hosts.get(id as usize)?;
+        (host.is_up() && !host.broker().config.get().is_slave()).then_some(host)
+    }
+
     pub(super) fn note(&self, event: String) {
         self.model.get().note(event);
     }
@@ -81,6 +91,8 @@ impl Set {
         if let Some(master) = master {
             self.audit
                 .read_log(master.broker(), master.confirmed(), &model);
+        }
+        if let Some(master) = master.or_else(|| self.elected_master()) {
             self.last_master = Arc::downgrade(master.broker());
         }
         // Slaves confirm the last segments of a master while it hands over. These release its log before the successor shows them.
