@@ -22,7 +22,7 @@ mod model;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use minimq_protocol::body::DataVersion;
@@ -75,6 +75,8 @@ pub struct Registry {
     filter_servers: HashMap<Arc<str>, Arc<[String]>>,
     /// For each connection, the addresses whose last registration came on it.
     connections: HashMap<u64, BTreeSet<Arc<str>>>,
+    /// For each broker name, the topics that it has registered as writable, and whose write permission was wiped since.
+    wiped: HashMap<Box<str>, HashSet<Box<str>>>,
     rules: Rules,
 }
 
@@ -192,7 +194,7 @@ impl Registry {
     fn change_queues(
         &mut self,
         pick: impl Fn(&str, &Route) -> bool,
-        change: impl Fn(&TopicQueue) -> Option<TopicQueue>,
+        change: impl Fn(&str, &TopicQueue) -> Option<TopicQueue>,
     ) -> usize {
         let picked: Vec<(Box<str>, Arc<Route>)> = self
             .view
@@ -202,7 +204,11 @@ impl Registry {
             .map(|entry| (entry.key().clone(), entry.value().clone()))
             .collect();
         for (topic, route) in &picked {
-            let queues: Queues = route.queues().iter().filter_map(&change).collect();
+            let queues: Queues = route
+                .queues()
+                .iter()
+                .filter_map(|queue| change(topic, queue))
+                .collect();
             self.put_queues(topic, &queues);
         }
         picked.len()

@@ -382,6 +382,9 @@ impl Registry {
     }
 
     fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> Stored {
+        if let Some(wiped) = self.wiped.get_mut(&**queue.broker.name()) {
+            wiped.remove(topic);
+        }
         let mut queues = Queues::new();
         let Some(route) = self.view.route(topic) else {
             queues.push(queue);
@@ -416,7 +419,7 @@ impl Registry {
             .collect();
         self.change_queues(
             |topic, route| !kept.contains(topic) && route.queue_of(broker.name()).is_some(),
-            |queue| (queue.broker.name() != broker.name()).then(|| queue.clone()),
+            |_, queue| (queue.broker.name() != broker.name()).then(|| queue.clone()),
         )
     }
 }

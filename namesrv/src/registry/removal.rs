@@ -128,9 +128,10 @@ impl Registry {
     /// Removes the topics before the names, so that readers never see a topic without a broker.
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
+        self.wiped.remove(&**name);
         let topics = self.change_queues(
             |_, route| route.queue_of(name).is_some(),
-            |queue| (queue.broker.name() != name).then(|| queue.clone()),
+            |_, queue| (queue.broker.name() != name).then(|| queue.clone()),
         );
         self.change_directory(|directory| {
             directory.brokers.remove(name);

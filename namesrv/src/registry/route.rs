@@ -26,8 +26,6 @@ pub struct TopicQueue {
     pub perm: i32,
     /// Unit bits.
     pub topic_sys_flag: i32,
-    /// What `perm` was before the write permission was wiped.
-    pub(super) registered_perm: i32,
 }
 
 impl TopicQueue {
@@ -38,17 +36,15 @@ impl TopicQueue {
             write_queue_nums: topic.write_queue_nums,
             perm: topic.perm,
             topic_sys_flag: topic.topic_sys_flag,
-            registered_perm: topic.perm,
         }
     }
 
-    fn numbers(&self) -> [i32; 5] {
+    fn numbers(&self) -> [i32; 4] {
         [
             self.read_queue_nums,
             self.write_queue_nums,
             self.perm,
             self.topic_sys_flag,
-            self.registered_perm,
         ]
     }
 
