@@ -23,6 +23,7 @@ async fn objects_appear_whole_and_stay_within_their_place() {
         assert_eq!(place.get("marker").await.unwrap(), None);
         assert!(names(&place, "").await.is_empty());
         assert!(!root.exists(), "reading makes no folder");
+        place.create().await.unwrap();
         assert!(place.put_new("marker", "1".into()).await.unwrap());
         assert!(!place.put_new("marker", "2".into()).await.unwrap());
         assert_eq!(place.get("marker").await.unwrap().unwrap(), "1");
@@ -47,6 +48,29 @@ async fn objects_appear_whole_and_stay_within_their_place() {
         }
         assert!(place.delete("../b2/other").await.is_err());
         assert_eq!(names(&whole, "").await, ["b/marker", "b2/other"]);
+    }
+}
+
+#[tokio::test]
+async fn a_write_does_not_make_a_moved_folder_anew() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().join("archive");
+    let away = folder.path().join("away");
+    let whole = Place::open(root.to_str().unwrap()).unwrap();
+    for place in [whole.within("cluster").within("set"), whole] {
+        place.create().await.unwrap();
+        std::fs::rename(&root, &away).unwrap();
+        for outcome in [
+            place.put("note", "1".into()).await,
+            place.put("T/short", "1".into()).await,
+            place.upload("T/long").write(vec![0; 9 << 20].into()).await,
+        ] {
+            let error = outcome.unwrap_err();
+            assert!(!is_loss(&error) && error.to_string().contains("its folder is gone"));
+        }
+        assert!(!root.exists());
+        std::fs::rename(&away, &root).unwrap();
+        place.put("T/short", "1".into()).await.unwrap();
     }
 }
 
@@ -94,6 +118,7 @@ async fn a_listing_follows_links_and_fails_at_a_broken_one() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name| folder.path().join(name);
     let place = Place::open(path("archive").to_str().unwrap()).unwrap();
+    place.create().await.unwrap();
     place.put("T/one", "1".into()).await.unwrap();
     let before = place.list("").await.unwrap();
     for (old, new) in [("archive/T", "disk"), ("disk/one", "file")] {

@@ -110,6 +110,7 @@ impl Archiver {
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_id, |owner| owner.id);
+        self.call(SHORT_CALL, self.place()?.create()).await?;
         self.call(SHORT_CALL, self.place()?.put(MARKER, marker_of(id)))
             .await?;
         Ok(id)

@@ -86,6 +86,8 @@ impl Archiver {
                 .map(|()| segment.mark)
         };
         let outcomes = join_all(segments.into_iter().map(delete)).await;
+        // In a folder that has been unmounted meanwhile, every deletion succeeds.
+        self.check_owner().await?;
         let marks = outcomes.iter().flatten().copied().collect();
         self.edit(topic, |_| vec![ArchiveEdit::Deleted(marks)])
             .await?;

@@ -100,6 +100,7 @@ impl Archiver {
                 self.write_owner(id, Tenure::Claimed).await?;
             }
             self.until_safe().await?;
+            self.call(SHORT_CALL, self.place()?.create()).await?;
             self.call(SHORT_CALL, self.place()?.put_new(MARKER, marker_of(id)))
                 .await?;
         }

@@ -138,6 +138,8 @@ impl Archiver {
             open.stored = None;
             self.call(SHORT_CALL, self.place()?.put(&name, text.into()))
                 .await?;
+            // The folder may have been unmounted or replaced during the write.
+            self.check_owner().await?;
             open.stored = Some(open.note.clone());
         }
         open.saved_for = Some(revisions);

@@ -26,6 +26,25 @@ pub fn create(folder: &Path) -> io::Result<()> {
     }
 }
 
+/// Makes a folder durably, but none above it.
+fn create_subfolder(folder: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => sync_name(folder),
+    }
+}
+
+/// With the kind `NotFound`, a missing folder would pass for a lost object.
+fn explain_missing_folder(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::NotFound => {
+            io::Error::other("its folder is gone. Mount it again, or move it back")
+        }
+        _ => error,
+    }
+}
+
 fn folder_of(path: &Path) -> &Path {
     let parent = path
         .parent()
@@ -46,10 +65,13 @@ struct Unfinished {
 
 impl Unfinished {
     /// The temporary name is random: the members of a broker set share the folder, and may write the same object at once.
-    fn create(path: PathBuf) -> io::Result<Self> {
+    fn create(root: &Path, name: &str) -> io::Result<Self> {
+        let path = root.join(name);
         let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
-        create(folder_of(&path))?;
-        let file = File::create(&temporary)?;
+        if name.contains('/') {
+            create_subfolder(folder_of(&path)).map_err(explain_missing_folder)?;
+        }
+        let file = File::create(&temporary).map_err(explain_missing_folder)?;
         Ok(Self {
             path,
             temporary,
@@ -99,6 +121,11 @@ impl Folder {
 }
 
 impl Objects for Folder {
+    fn create_folder(&self, name: &str) -> Answer<'_, ()> {
+        let path = self.root.join(name);
+        Box::pin(self.threads.run_blocking(move || create(&path)))
+    }
+
     fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || read(&path, range)))
@@ -117,19 +144,19 @@ impl Objects for Folder {
     }
 
     fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
-        let path = self.root.join(name);
+        let root = self.root.clone();
         Box::pin(self.threads.run_blocking(move || {
-            let mut unfinished = Unfinished::create(path)?;
+            let mut unfinished = Unfinished::create(&root, &name)?;
             unfinished.append(&[bytes])?;
             unfinished.finish(existing)
         }))
     }
 
     fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
-        let path = self.root.join(name);
+        let root = self.root.clone();
         let threads = self.threads.clone();
         Box::pin(self.threads.run_blocking(move || {
-            let file = Some(Unfinished::create(path)?);
+            let file = Some(Unfinished::create(&root, &name)?);
             Ok(Box::new(FileParts { file, threads }) as Box<dyn Parts>)
         }))
     }

@@ -49,6 +49,11 @@ trait Objects: Send + Sync {
     fn delete(&self, name: String) -> Answer<'_, ()>;
     fn list(&self, request: PageRequest) -> Answer<'_, Page>;
 
+    /// Only a file system has folders.
+    fn create_folder(&self, _name: &str) -> Answer<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// The time that the user allows for one request, if they have set one.
     fn timeout(&self) -> Option<Duration> {
         None
@@ -199,6 +204,13 @@ impl Place {
             prefix: format!("{}{folder}/", self.prefix).into(),
             ..self.clone()
         }
+    }
+
+    /// Prepares the place for its first object. A write makes at most the object's own subfolder. So it fails if the place has been
+    /// moved or unmounted, and does not begin a second one.
+    pub async fn create(&self) -> io::Result<()> {
+        let created = self.objects.create_folder(&self.prefix).await;
+        created.map_err(|error| self.failed("write", "", &error))
     }
 
     /// How long to wait for a call that usually ends within `usual`. A request gets all the time that `AWS_TIMEOUT` allows.

@@ -43,6 +43,7 @@ struct State {
     condition: Condition,
     object_conditions: BTreeMap<String, Condition>,
     reads: u64,
+    has_stalled: bool,
 }
 
 impl fmt::Debug for Simulated {
@@ -118,6 +119,12 @@ impl Simulated {
         self.state.lock().reads
     }
 
+    /// Whether a request has met [`Condition::Stalled`].
+    #[must_use]
+    pub fn has_stalled(&self) -> bool {
+        self.state.lock().has_stalled
+    }
+
     async fn request(&self, name: &str) -> io::Result<()> {
         loop {
             let changed = self.changed.notified();
@@ -129,7 +136,10 @@ impl Simulated {
                         "a simulated outage",
                     ));
                 }
-                Condition::Stalled => changed.await,
+                Condition::Stalled => {
+                    self.state.lock().has_stalled = true;
+                    changed.await;
+                }
                 Condition::Slow(time) => {
                     tokio::time::sleep(time).await;
                     return Ok(());

@@ -195,6 +195,36 @@ async fn an_upload_that_outlasts_its_topic_is_not_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_note_is_written_again_if_the_archive_was_replaced_during_the_write() {
+    const MARKER: &str = "C1/b0/owner.id";
+    const NOTE: &str = "C1/b0/T.topic";
+    let site = Site::new();
+    let broker = site.broker_with_archive(&[]).await;
+    site.until_noted("queue 0 0 3").await;
+    let marker = site.objects.object(MARKER);
+    let note = site.objects.object(NOTE);
+
+    site.objects.set_for(NOTE, Condition::Stalled);
+    let unmount = async {
+        until_async("the write", async || {
+            site.objects.has_stalled().then_some(())
+        })
+        .await;
+        site.objects.replace(MARKER, None);
+        site.objects.set_for(NOTE, Condition::Working);
+    };
+    tokio::join!(
+        refused(&broker, purge("T"), "the archive does not know that yet"),
+        unmount
+    );
+
+    site.objects.replace(NOTE, note);
+    site.objects.replace(MARKER, marker);
+    site.until_noted("purged-queue 0 3").await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_that_the_archive_has_not_noted_says_so_and_is_noted_later() {
     let site = Site::new();
     let broker = site.broker_with_archive(&[]).await;
