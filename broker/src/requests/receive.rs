@@ -437,13 +437,10 @@ pub(crate) fn change_invisible_time(cx: &mut RequestContext<'_, '_>, request: &C
             Settled { ended: 1.., .. } => {
                 "the receipt handle is stale: the message is acknowledged, or a dead letter"
             }
-            Settled {
-                hidden: (pop_time, invisible_time),
-                ..
-            } => {
+            Settled { renewed, .. } => {
                 return Ok(answer.with_header(&PopMessageResponse {
-                    pop_time,
-                    invisible_time,
+                    pop_time: renewed.pop_ms,
+                    invisible_time: renewed.invisible_ms,
                     revive_qid,
                     ..Default::default()
                 }));

@@ -13,9 +13,9 @@ pub(crate) struct Run {
     pub(crate) key: u32,
     /// The consumer for which the broker renews it; 0 for none. The journal does not have this.
     pub(crate) holder: u32,
-    /// When it was last handed out; 0 for never. Handles with an earlier time belong to an earlier delivery.
+    /// When it was last handed out; 0 for never. All handles of that delivery have this time, also the renewed ones.
     pub(crate) taken_ms: i64,
-    /// It may be handed out after this time. No handle has a later time.
+    /// It may be handed out after this time.
     pub(crate) due_ms: i64,
 }
 
@@ -152,13 +152,12 @@ impl Queue {
         (offset < start + i64::from(run.len)).then_some(*run)
     }
 
-    pub(crate) fn claim(&self, offset: i64, pop_ms: i64, now_ms: i64) -> Claim {
+    pub(crate) fn claim(&self, offset: i64, pop_ms: i64) -> Claim {
         match self.pending_at(offset) {
             Some(run) if run.taken_ms == 0 => Claim::Unknown,
             Some(run) if pop_ms < run.taken_ms => Claim::Stale,
-            // No renewal of this delivery can have that time. A clock that was ahead gave it to a message that had this offset before a
-            // deletion or a failover.
-            Some(run) if pop_ms > run.taken_ms && pop_ms > run.due_ms.min(now_ms) => Claim::Unknown,
+            // Another message may have had this offset before a deletion or a failover, when the clock was ahead.
+            Some(run) if pop_ms > run.taken_ms => Claim::Unknown,
             Some(run) => Claim::Current(run),
             None if (0..self.cursor).contains(&offset) => Claim::Ended,
             None => Claim::Unknown,

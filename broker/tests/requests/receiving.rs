@@ -342,7 +342,7 @@ async fn stale_foreign_and_damaged_handles_get_a_clear_answer_and_change_nothing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handle_from_a_clock_that_was_ahead_ends_no_message_of_a_recreated_topic() {
-    for (step_ms, pause_ms) in [(500, 0), (5_000, 6_000)] {
+    for (step_ms, pause_ms) in [(500, 0), (500, 700), (5_000, 6_000)] {
         let scene = Scene::with(&[], &["old"]).await;
         let old = scene.at(0, &[]).await;
         scene.done(delete_topic("T")).await;
@@ -357,6 +357,30 @@ async fn a_handle_from_a_clock_that_was_ahead_ends_no_message_of_a_recreated_top
         assert_eq!(texts(&scene.at(10_000, &[]).await), ["new1"]);
         scene.broker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewed_handle_tells_the_due_time_and_holds_when_the_clock_goes_back() {
+    let scene = Scene::with(&[], &["a"]).await;
+    let delivered = scene.at(0, &[]).await;
+    let first = ReceiptHandle::parse(&delivered[0].handle).unwrap();
+    scene.time.manual.step_ms(600);
+    let answer = scene.broker.call(delivered[0].change(2_000)).await;
+    let header: PopMessageResponse<'_> = answer.header().unwrap();
+    assert_eq!(
+        header.pop_time + header.invisible_time,
+        first.pop_time + 2_600
+    );
+
+    let renewed = ReceiptHandle {
+        pop_time: header.pop_time,
+        invisible_time: header.invisible_time,
+        ..first
+    };
+    scene.time.manual.step_ms(-500);
+    scene.done(ack("G", 0, &renewed.to_string())).await;
+    assert_eq!(texts(&scene.at(10_000, &[]).await), NONE);
+    scene.broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

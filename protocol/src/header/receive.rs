@@ -53,9 +53,9 @@ header! {
 
     /// The answer to codes 200050 and 200053.
     pub struct PopMessageResponse<'a> {
-        /// For the receipt handles.
+        /// For the receipt handles. mini-MQ gives the time of the delivery, also after a renewal.
         pop_time: i64 = b"popTime",
-        /// For the receipt handles.
+        /// For the receipt handles. It counts from `pop_time`.
         invisible_time: i64 = b"invisibleTime",
         /// For the receipt handles. mini-MQ gives a checksum of group and topic.
         revive_qid: i32 = b"reviveQid",

@@ -51,14 +51,22 @@ pub(crate) struct Settled {
     pub(crate) ended: usize,
     pub(crate) stale: usize,
     pub(crate) unknown: usize,
-    /// From when and for how long a message was put off.
-    pub(crate) hidden: (i64, i64),
+    /// For the new handle of a message that was put off.
+    pub(crate) renewed: RenewedTimes,
+}
+
+/// A renewed handle keeps the time of its delivery, which tells it from the handles of all other deliveries. Clients add both times
+/// to learn when the message is due.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RenewedTimes {
+    pub(crate) pop_ms: i64,
+    pub(crate) invisible_ms: i64,
 }
 
 impl Settled {
     pub(crate) fn add(&mut self, other: Self) {
         self.end = self.end.max(other.end);
-        self.hidden = other.hidden;
+        self.renewed = other.renewed;
         self.ended += other.ended;
         self.stale += other.stale;
         self.unknown += other.unknown;
@@ -116,12 +124,11 @@ impl GroupWorker {
         mut gone: Option<&mut HashSet<(QueueRef, i64)>>,
     ) -> Result<Settled, Refusal> {
         let mut settled = Settled::default();
-        let now_ms = self.receives.clock.now_ms();
         for same in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
             let id = QueueRef::from_wire(same[0].queue_id);
             let claims = self.queue(id, |queue| {
                 same.iter()
-                    .map(|handle| queue.claim(handle.offset, handle.pop_ms, now_ms))
+                    .map(|handle| queue.claim(handle.offset, handle.pop_ms))
                     .collect::<Vec<_>>()
             });
             for (handle, claim) in same
@@ -181,10 +188,14 @@ impl GroupWorker {
             }
         };
         let now_ms = self.receives.clock.now_ms().max(run.taken_ms);
-        settled.hidden = (now_ms, ms);
+        let due_ms = now_ms.saturating_add(ms);
+        settled.renewed = RenewedTimes {
+            pop_ms: run.taken_ms,
+            invisible_ms: due_ms - run.taken_ms,
+        };
         Ok(Step::Delay {
             offsets,
-            due_ms: now_ms.saturating_add(ms),
+            due_ms,
             attempts,
             holder: 0,
         })
