@@ -59,8 +59,11 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
     let whole = Place::open(root.to_str().unwrap()).unwrap();
     for place in [whole.within("cluster").within("set"), whole] {
         place.create().await.unwrap();
+        let mut begun = place.upload("T/begun");
+        begun.write(vec![0; 9 << 20].into()).await.unwrap();
         std::fs::rename(&root, &away).unwrap();
         for outcome in [
+            begun.finish().await,
             place.put("note", "1".into()).await,
             place.put("T/short", "1".into()).await,
             place.upload("T/long").write(vec![0; 9 << 20].into()).await,

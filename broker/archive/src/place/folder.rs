@@ -148,7 +148,7 @@ impl Objects for Folder {
         Box::pin(self.threads.run_blocking(move || {
             let mut unfinished = Unfinished::create(&root, &name)?;
             unfinished.append(&[bytes])?;
-            unfinished.finish(existing)
+            unfinished.finish(existing).map_err(explain_missing_folder)
         }))
     }
 
@@ -221,6 +221,7 @@ impl Parts for FileParts {
         Box::pin(self.threads.run_blocking(move || {
             let file = taken.file.take().ok_or(io::ErrorKind::BrokenPipe)?;
             file.finish(Existing::Replace)
+                .map_err(explain_missing_folder)
         }))
     }
 }
