@@ -150,8 +150,8 @@ impl Archiver {
         };
         if !has_marker && repair.missing.iter().any(is_only_copy) {
             return Err(Refusal::error(format!(
-                "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If these messages are lost for good, \
-                 remove them with `mqadmin purgeTopic` first, which will say that the archive does not know of it",
+                "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If the archive is lost for good, \
+                 create an empty file {MARKER} there and repeat the command. That gives up only the messages that the log no longer has",
                 self.place()?
             )));
         }

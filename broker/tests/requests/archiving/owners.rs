@@ -185,6 +185,25 @@ async fn an_empty_place_is_adopted_only_after_its_messages_are_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_marker_gives_up_a_lost_archive_and_keeps_what_the_log_has() {
+    let site = Site::new();
+    let broker = site.broker_with_archive(&[]).await;
+    send(&broker, 3..4).await;
+    until_archived(&broker, 4).await;
+    for name in site.objects.names() {
+        site.objects.replace(&name, None);
+    }
+    send(&broker, 4..5).await;
+    refused(&broker, adopt_request(), "create an empty file owner.id").await;
+    site.objects.replace("C1/b0/owner.id", Some("".into()));
+    adopt(&broker).await;
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "T").await, [3, 4]);
+    assert_eq!(status_of_t(&broker).await.lost_messages, 3);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_store_cannot_make_orphans_of_the_archive_of_a_lost_one() {
     let site = Site::new();
     let lost = site.broker_with_archive(&[]).await;
