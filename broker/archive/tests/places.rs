@@ -57,11 +57,13 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
     let root = folder.path().join("archive");
     let away = folder.path().join("away");
     let whole = Place::open(root.to_str().unwrap()).unwrap();
-    for place in [whole.within("cluster").within("set"), whole] {
+    let set = whole.within("cluster").within("set");
+    let set_folder = root.join("cluster/set");
+    for (place, moved) in [(&set, &set_folder), (&set, &root), (&whole, &root)] {
         place.create().await.unwrap();
         let mut begun = place.upload("T/begun");
         begun.write(vec![0; 9 << 20].into()).await.unwrap();
-        std::fs::rename(&root, &away).unwrap();
+        std::fs::rename(moved, &away).unwrap();
         for outcome in [
             begun.finish().await,
             place.put("note", "1".into()).await,
@@ -71,8 +73,8 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
             let error = outcome.unwrap_err();
             assert!(!is_loss(&error) && error.to_string().contains("its folder is gone"));
         }
-        assert!(!root.exists());
-        std::fs::rename(&away, &root).unwrap();
+        assert!(!moved.exists());
+        std::fs::rename(&away, moved).unwrap();
         place.put("T/short", "1".into()).await.unwrap();
     }
 }

@@ -30,8 +30,9 @@ pub fn create(folder: &Path) -> io::Result<()> {
 fn create_subfolder(folder: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(error),
-        Ok(()) => sync_name(folder),
+        made => made
+            .and_then(|()| sync_name(folder))
+            .map_err(explain_missing_folder),
     }
 }
 
@@ -65,12 +66,8 @@ struct Unfinished {
 
 impl Unfinished {
     /// The temporary name is random: the members of a broker set share the folder, and may write the same object at once.
-    fn create(root: &Path, name: &str) -> io::Result<Self> {
-        let path = root.join(name);
+    fn create(path: PathBuf) -> io::Result<Self> {
         let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
-        if name.contains('/') {
-            create_subfolder(folder_of(&path)).map_err(explain_missing_folder)?;
-        }
         let file = File::create(&temporary).map_err(explain_missing_folder)?;
         Ok(Self {
             path,
@@ -88,9 +85,15 @@ impl Unfinished {
     }
 
     fn finish(self, existing: Existing) -> io::Result<()> {
+        self.take_name(existing)
+            .and_then(|()| sync_name(&self.path))
+            .map_err(explain_missing_folder)
+    }
+
+    fn take_name(&self, existing: Existing) -> io::Result<()> {
         if existing == Existing::Keep {
             match fs::hard_link(&self.temporary, &self.path) {
-                Ok(()) => return sync_name(&self.path),
+                Ok(()) => return Ok(()),
                 Err(_) if self.path.try_exists()? => {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
@@ -98,8 +101,7 @@ impl Unfinished {
                 Err(_) => {}
             }
         }
-        fs::rename(&self.temporary, &self.path)?;
-        sync_name(&self.path)
+        fs::rename(&self.temporary, &self.path)
     }
 }
 
@@ -126,6 +128,11 @@ impl Objects for Folder {
         Box::pin(self.threads.run_blocking(move || create(&path)))
     }
 
+    fn create_subfolder(&self, name: &str) -> Answer<'_, ()> {
+        let path = self.root.join(name);
+        Box::pin(self.threads.run_blocking(move || create_subfolder(&path)))
+    }
+
     fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || read(&path, range)))
@@ -144,19 +151,19 @@ impl Objects for Folder {
     }
 
     fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
-        let root = self.root.clone();
+        let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || {
-            let mut unfinished = Unfinished::create(&root, &name)?;
+            let mut unfinished = Unfinished::create(path)?;
             unfinished.append(&[bytes])?;
-            unfinished.finish(existing).map_err(explain_missing_folder)
+            unfinished.finish(existing)
         }))
     }
 
     fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
-        let root = self.root.clone();
+        let path = self.root.join(name);
         let threads = self.threads.clone();
         Box::pin(self.threads.run_blocking(move || {
-            let file = Some(Unfinished::create(&root, &name)?);
+            let file = Some(Unfinished::create(path)?);
             Ok(Box::new(FileParts { file, threads }) as Box<dyn Parts>)
         }))
     }
@@ -221,7 +228,6 @@ impl Parts for FileParts {
         Box::pin(self.threads.run_blocking(move || {
             let file = taken.file.take().ok_or(io::ErrorKind::BrokenPipe)?;
             file.finish(Existing::Replace)
-                .map_err(explain_missing_folder)
         }))
     }
 }

@@ -54,6 +54,11 @@ trait Objects: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// As `create_folder`, but fails if the folder above is missing.
+    fn create_subfolder(&self, _name: &str) -> Answer<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// The time that the user allows for one request, if they have set one.
     fn timeout(&self) -> Option<Duration> {
         None
@@ -264,12 +269,7 @@ impl Place {
 
     /// Returns when the object is durable.
     pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let written = self
-            .objects
-            .write(self.whole_name(name)?, bytes, Existing::Replace);
-        written
-            .await
-            .map_err(|error| self.failed("write", name, &error))
+        self.write(name, bytes, Existing::Replace).await
     }
 
     /// As [`Self::put`], unless the object exists. Returns whether it was written.
@@ -288,15 +288,30 @@ impl Place {
         let existing = before.map_or(Existing::Keep, |before| {
             Existing::ReplaceVersion(before.e_tag.clone())
         });
-        match self
-            .objects
-            .write(self.whole_name(name)?, bytes, existing)
-            .await
-        {
+        match self.write(name, bytes, existing).await {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(self.failed("write", name, &error)),
+            Err(error) => Err(error),
         }
+    }
+
+    async fn write(&self, name: &str, bytes: Bytes, existing: Existing) -> io::Result<()> {
+        let whole = self.whole_name(name)?;
+        let failed = |error| self.failed("write", name, &error);
+        self.create_subfolder_for(name).await.map_err(failed)?;
+        self.objects
+            .write(whole, bytes, existing)
+            .await
+            .map_err(failed)
+    }
+
+    async fn create_subfolder_for(&self, object: &str) -> io::Result<()> {
+        let Some((subfolder, _)) = object.rsplit_once('/') else {
+            return Ok(());
+        };
+        self.objects
+            .create_subfolder(&self.whole_name(subfolder)?)
+            .await
     }
 
     /// Begins an object that may be too long to keep in memory.

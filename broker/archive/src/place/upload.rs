@@ -67,6 +67,7 @@ impl Upload {
             Some(parts) => parts,
             None => {
                 let name = self.place.whole_name(&self.name)?;
+                self.place.create_subfolder_for(&self.name).await?;
                 self.place.objects.write_in_parts(name).await?
             }
         };
