@@ -10,6 +10,8 @@ use minimq_store::io::SimulatedDisk;
 use super::super::support::{let_pass, send_request};
 use super::*;
 
+const MARKER: &str = "C1/b0/owner.id";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_holds_the_log_also_over_a_restart() {
     for condition in [
@@ -196,7 +198,6 @@ async fn an_upload_that_outlasts_its_topic_is_not_listed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_note_is_written_again_if_the_archive_was_replaced_during_the_write() {
-    const MARKER: &str = "C1/b0/owner.id";
     const NOTE: &str = "C1/b0/T.topic";
     let site = Site::new();
     let broker = site.broker_with_archive(&[]).await;
@@ -221,6 +222,28 @@ async fn a_note_is_written_again_if_the_archive_was_replaced_during_the_write() 
     site.objects.replace(NOTE, note);
     site.objects.replace(MARKER, marker);
     site.until_noted("purged-queue 0 3").await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_segment_is_deleted_again_if_the_archive_was_replaced_during_the_deletion() {
+    let site = Site::new();
+    let broker = site.broker_with_archive(&[]).await;
+    let name = site.segments().pop().unwrap();
+    let segment = site.objects.object(&name);
+    let marker = site.objects.object(MARKER);
+
+    site.objects.set_for(&name, Condition::Stalled);
+    done(&broker, purge("T")).await;
+    until_async("the deletion", async || site.objects.has_stalled()).await;
+    site.objects.replace(MARKER, None);
+    site.objects.set_for(&name, Condition::Working);
+    until_async("its end", async || site.objects.object(&name).is_none()).await;
+    until_trouble(&broker, "lacks the marker").await;
+
+    site.objects.replace(&name, segment);
+    site.objects.replace(MARKER, marker);
+    until_async("the second deletion", async || site.segments().is_empty()).await;
     broker.stop().await;
 }
 
