@@ -78,16 +78,13 @@ async fn a_cut_slow_silent_or_refused_connection_loses_nothing() {
     flows(&invariants).await;
     // The cut may be within the length of a frame, a header or a record.
     for bytes in [1, 3, 4, 30, 150, 700, 3000] {
-        proxy.set(Fault::CutAfter(bytes));
-        tokio::time::sleep(Duration::from_millis(150)).await;
-        proxy.set(Fault::None);
+        proxy.end_connections(3, Fault::CutAfter(bytes)).await;
         flows(&invariants).await;
     }
     proxy.set(Fault::Delay(Duration::from_millis(50)));
     flows(&invariants).await;
-    proxy.set(Fault::Down);
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    proxy.set(Fault::None);
+    // The two clients lose their connections, and further ones are refused.
+    proxy.end_connections(4, Fault::Down).await;
     flows(&invariants).await;
     proxy.set(Fault::BlackHole);
     tokio::time::sleep(Duration::from_secs(1)).await;

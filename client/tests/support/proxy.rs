@@ -29,6 +29,8 @@ pub enum Fault {
 pub struct Proxy {
     addr: SocketAddr,
     fault: watch::Sender<Fault>,
+    /// Changes whenever a connection ends.
+    ended: watch::Sender<()>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -38,19 +40,27 @@ impl Proxy {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = listener.local_addr().unwrap();
         let (fault, watched) = watch::channel(Fault::None);
+        let ended = watch::Sender::new(());
+        let report = ended.clone();
         let task = tokio::spawn(async move {
             while let Ok((inbound, _)) = listener.accept().await {
-                let watched = watched.clone();
+                let (watched, report) = (watched.clone(), report.clone());
                 tokio::spawn(async move {
                     if *watched.borrow() != Fault::Down
                         && let Ok(outbound) = TcpStream::connect(target).await
                     {
                         both_ways(inbound, outbound, watched).await;
                     }
+                    report.send_replace(());
                 });
             }
         });
-        Self { addr, fault, task }
+        Self {
+            addr,
+            fault,
+            ended,
+            task,
+        }
     }
 
     /// The address for clients.
@@ -60,6 +70,17 @@ impl Proxy {
 
     pub fn set(&self, fault: Fault) {
         self.fault.send_replace(fault);
+    }
+
+    /// Keeps a fault up until so many connections have ended.
+    pub async fn end_connections(&self, count: usize, fault: Fault) {
+        let mut ended = self.ended.subscribe();
+        self.set(fault);
+        for _ in 0..count {
+            let next = tokio::time::timeout(super::WAIT.0, ended.changed());
+            next.await.expect("no connection has ended").unwrap();
+        }
+        self.set(Fault::None);
     }
 }
 
