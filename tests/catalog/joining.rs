@@ -297,6 +297,12 @@ fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
         &cluster.fails("cluster join broker-b", 3),
         &["cluster init"],
     );
+    WAIT.until("the status shows the loss", || {
+        cluster
+            .run("cluster status")
+            .err
+            .contains("lost the latest changes")
+    });
     assert_says(
         &cluster.ok("cluster init"),
         &[

@@ -18,6 +18,7 @@ use crate::operations::catalog::applied::{Subject, confirm};
 use crate::operations::catalog::init::{Init, Origin};
 use crate::operations::catalog::join::Candidate;
 use crate::operations::catalog::merge::{CATALOG, Difference};
+use crate::operations::order_config;
 use crate::queries::catalog::{SetStatus, set_statuses};
 use crate::report::{Colour, Report};
 use crate::target::{Target, only_cluster};
@@ -103,14 +104,35 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
         }
         Origin::Existing => format!("the catalog of {cluster} already exists"),
     };
+    let lost_order = match done.origin {
+        Origin::Rebuilt(_) => describe_lost_order(cx, cluster).await,
+        Origin::Merged | Origin::Existing => None,
+    };
     let joined = (!done.joined.is_empty() && !cx.dry_run)
         .then(|| format!("joined: {}", done.joined.join(", ")));
     Ok(
         merge_report(cx, &done.version, &done.differences, &done.joined)
             .line(result)
             .lines(joined)
-            .missing(done.missing),
+            .missing(done.missing)
+            .missing(lost_order),
     )
+}
+
+/// Order configurations are not in the catalog, but are often lost with it. No broker knows the sequence of their sets.
+async fn describe_lost_order(cx: &Context, cluster: &str) -> Option<String> {
+    match order_config::lost(cx, cluster).await {
+        Ok(topics) if topics.is_empty() => None,
+        Ok(topics) => Some(format!(
+            "the name servers have also lost the order configuration of {}: pause each topic's producers until its groups have no lag, \
+             and run `mqadmin topic alter TOPIC --set order=true`",
+            topics.join(", ")
+        )),
+        Err(failure) => Some(format!(
+            "the order configurations could not be checked: {}",
+            failure.describe()
+        )),
+    }
 }
 
 async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
@@ -221,6 +243,10 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         }
         (None, None) => report.line(format!("{cluster} has no catalog: `mqadmin cluster init` makes one")),
     };
+    let is_outdated = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
+    let report = report.missing(is_outdated.then(|| {
+        format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
+    }));
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
 }
 

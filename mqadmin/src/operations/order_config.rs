@@ -1,10 +1,11 @@
 //! Makes the order configuration of a topic follow its queues. It is a list such as `broker-a:4;broker-b:4` at the name servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
 
 use crate::context::Context;
+use crate::failure::Failure;
 
 /// By the name of a set.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;
@@ -47,4 +48,26 @@ pub(crate) async fn store(cx: &Context, topic: &str, value: Option<&str>) -> Res
         Some(value) => cx.admin.set_order_config(topic, value, true).await,
         None => cx.admin.delete_order_config(topic).await,
     }
+}
+
+/// The topics that a master knows as ordered, and for which the name servers have no order configuration.
+pub(crate) async fn lost(cx: &Context, cluster: &str) -> Result<Vec<String>, Failure> {
+    let mut ordered = BTreeSet::new();
+    for master in cx
+        .places(Some(cluster))
+        .await?
+        .iter()
+        .filter(|place| place.id == 0)
+    {
+        let mut topics = cx.admin.full_topics(&master.addr).await?.topic_config_table;
+        topics.retain(|_, topic| topic.order);
+        ordered.extend(topics.into_keys());
+    }
+    let mut lost = Vec::new();
+    for topic in ordered {
+        if cx.admin.order_config(&topic).await?.is_none() {
+            lost.push(topic);
+        }
+    }
+    Ok(lost)
 }

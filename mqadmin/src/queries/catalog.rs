@@ -97,6 +97,12 @@ impl SetStatus {
             .map_or("away", |report| report.standing.as_str())
     }
 
+    pub(crate) fn has_lost_catalog(&self) -> bool {
+        self.report
+            .as_ref()
+            .is_ok_and(|report| report.standing == Standing::Lost)
+    }
+
     pub(crate) fn problems(&self) -> Vec<String> {
         match &self.report {
             Ok(report) => {
