@@ -57,6 +57,15 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
+    /// Whether an earlier store of this set may have archived messages that the journal does not list.
+    pub(crate) fn may_have_unlisted_messages(&self) -> bool {
+        let is_marked = self
+            .archived
+            .owner()
+            .is_some_and(|owner| owner.tenure == Tenure::Marked);
+        !is_marked || self.awaits_adoption()
+    }
+
     /// Reads the marker, and refuses unless this broker may change the archive.
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
         let place = self.place()?;

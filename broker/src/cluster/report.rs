@@ -40,6 +40,8 @@ impl Cluster {
         report.checks_access = self.access.is_some();
         report.is_caught_up = is_caught_up;
         report.is_master = !self.config.get().is_slave();
+        report.lacks_filter_server = !self.filters.has_server();
+        report.longest_hours = self.longest_hours();
         report.pending = pending;
         report.serves = self.log.catch_up.serves();
         report.sets = self.copy().sets();

@@ -90,6 +90,23 @@ impl Cluster {
         lowered
     }
 
+    /// For how long this set can keep messages. An archive has no limit.
+    pub(super) fn longest_hours(&self) -> Option<i64> {
+        (!self.catalog.has_archive).then(|| self.config.get().store.file_reserved_time)
+    }
+
+    /// Whether the topic's entry asks for an archive, and this set has none.
+    pub(crate) fn lacks_archive_for(&self, topic: &str) -> bool {
+        self.longest_hours().is_some_and(|longest| {
+            let entry = self.view.lock().content.get::<TopicEntry>(topic);
+            entry
+                .ok()
+                .flatten()
+                .and_then(|entry| entry.reserved_hours())
+                > Some(longest)
+        })
+    }
+
     fn is_retired(&self) -> bool {
         self.copy()
             .set(&self.identity.name)

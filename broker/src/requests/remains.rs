@@ -205,13 +205,32 @@ impl Counter<'_> {
                     .last()
                     .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
                 self.add(remainder);
-            } else if self.broker.log.tables().listed_hours(topic) > 0
-                && !topic.starts_with(name::RETRY_PREFIX)
-            {
-                self.all_of(RemainsKind::Archived, topic, first);
+                // Brokers use only the first queue, but a producer may have sent to others.
+                self.all_of(RemainsKind::DeadLetters, topic, 1);
+            } else if !topic.starts_with(name::RETRY_PREFIX) {
+                self.archived(topic, first);
             }
         }
         Ok(())
+    }
+
+    fn archived(&mut self, topic: &str, first: i32) {
+        let Broker {
+            log,
+            archiver,
+            cluster,
+            ..
+        } = self.broker;
+        let is_archived = log.tables().listed_hours(topic) > 0;
+        if is_archived && archiver.may_have_unlisted_messages() {
+            let mut remainder = Remainder::default();
+            remainder.kind = RemainsKind::Archived;
+            remainder.topic = Some(topic.to_owned());
+            remainder.is_count_unknown = true;
+            self.items.push(remainder);
+        } else if is_archived || cluster.lacks_archive_for(topic) {
+            self.all_of(RemainsKind::Archived, topic, first);
+        }
     }
 
     fn all_of(&mut self, kind: RemainsKind, topic: &str, first: i32) {

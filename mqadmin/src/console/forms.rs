@@ -4,9 +4,9 @@ use maud::{Markup, html};
 
 use super::page::Fields;
 use crate::failure::Failure;
+use crate::operations::topics::BROKER_QUEUE_LIMIT;
 
-/// Most queues that a broker gives a topic.
-pub(super) const MAX_QUEUES: i64 = 16_384;
+pub(super) const MAX_QUEUES: i64 = BROKER_QUEUE_LIMIT as i64;
 
 /// A field of a form.
 pub(super) struct Field {

@@ -17,6 +17,9 @@ use crate::question;
 use crate::target::Target;
 use crate::topology::CatalogView;
 
+/// Most queues that a broker gives a topic.
+pub(crate) const BROKER_QUEUE_LIMIT: i32 = 16_384;
+
 const DEFAULT_QUEUES: i32 = 8;
 /// Bits of `topicSysFlag`.
 const UNIT: i32 = 1;

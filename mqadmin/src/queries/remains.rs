@@ -15,10 +15,13 @@ pub(crate) fn summary(items: &[Remainder]) -> String {
         let end = item
             .ends_ms
             .map(|ms| format!(" (until {})", text::time_or_na(ms)));
+        let count = match item.is_count_unknown {
+            true => "an unknown number (`mqadmin archive describe` says why)".to_owned(),
+            false => item.count.to_string(),
+        };
         format!(
-            "{}: {}{}",
+            "{}: {count}{}",
             item.kind,
-            item.count,
             String::from_iter(group.chain(topic).chain(end))
         )
     };

@@ -47,7 +47,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Remainder: Standard {
-        /// Their number, which is above 0.
+        /// Their number, which is above 0 unless it is unknown.
         count: i64 = "count";
         /// When the last of them is due, or expires.
         ends_ms: Option<i64> = "endsMillis";
@@ -55,6 +55,8 @@ body! {
         group: Option<String> = "group";
         /// Whether a connected member of that group reads the topic.
         has_members: bool = "hasMembers";
+        /// Whether the archive may hold messages that this store does not know.
+        is_count_unknown: bool = "isCountUnknown";
         /// Their kind.
         kind: RemainsKind = "kind";
         /// `None`: waiting messages that were counted without being read.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::code::request;
 use minimq_protocol::{Command, OffsetId};
-use minimq_testkit::Program;
 
 use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, WAIT};
 use crate::catalog::fixture::{Setup, TestCluster};
@@ -75,7 +74,7 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.has_queues("Orders", "a:2/2");
     cluster.stores("a", "Orders", 0, &[]);
 
-    Program::spawn(cluster.command("broker drain broker-a")).says("add --ignore-unread");
+    cluster.waits_for("broker drain broker-a", "add --ignore-unread");
     cluster
         .switching("broker drain broker-a --ignore-unread")
         .kill();
@@ -132,7 +131,9 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     cluster.ok("topic create Work --queues 1");
     cluster.ok("topic create Kept --queues 1 --set reserve.time=365d");
     cluster.ok("group create billing");
-    assert_eq!(left(&cluster), "");
+    WAIT.until("the set has claimed its empty archive", || {
+        cluster.json("broker describe broker-a")["left"] == serde_json::json!([])
+    });
     cluster.stores("a", "Kept", 0, &[]);
     let [first, second, third] = [(); 3].map(|()| cluster.stores("a", "Work", 0, &[]));
     cluster.commit_billing("a", "Work", 0, 1);
@@ -211,4 +212,32 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     cluster.ok("broker resume broker-a");
     cluster.ok("topic resize Kept --sets broker-a,broker-b");
     assert!(left(&cluster).contains("archived=1"));
+}
+
+#[test]
+fn a_retired_set_that_returns_gets_all_its_old_queues_read() {
+    let cluster = Setup::sets("ab").start();
+    cluster.ok("topic create Work --queues 2 -b broker-b");
+    cluster.ok("updateTopic -t Work -b broker-a -r 8 -w 8");
+    cluster.ok("group create billing");
+    cluster.stores("a", "Work", 7, &[]);
+    cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+    cluster.ok("broker retire broker-a --abandon lag");
+
+    let resumed = cluster.json("broker resume broker-a");
+    assert_eq!(resumed["left"][0]["topic"], "Work");
+    let spread = format!("topic resize Work --sets broker-a,broker-b {AT_ONCE}");
+    cluster.fails_with(&spread, INCOMPLETE, "lag: 1 in Work");
+    cluster.has_queues("Work", "a:8/2 b:2/2");
+    cluster.commit_billing("a", "Work", 7, 1);
+    cluster.ok(&spread);
+    cluster.has_queues("Work", "a:2/2 b:2/2");
+}
+
+#[test]
+fn messages_in_further_queues_of_a_dead_letter_topic_are_left() {
+    let cluster = Setup::sets("a").start();
+    cluster.ok("updateTopic -t %DLQ%billing -b broker-a -r 4 -w 4");
+    cluster.stores("a", "%DLQ%billing", 3, &[]);
+    assert_eq!(left(&cluster), "dead-letters=1");
 }

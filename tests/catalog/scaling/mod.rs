@@ -2,6 +2,7 @@
 
 mod broadcast;
 mod drain;
+mod fitness;
 mod load;
 mod lost_sets;
 mod resize;
@@ -125,6 +126,11 @@ impl TestCluster {
         let tool = Program::spawn(self.command(&format!("{line} --route-wait 1h")));
         tool.says("for producers to fetch");
         tool
+    }
+
+    /// Starts a command, and ends it when it names this obstacle.
+    fn waits_for(&self, line: &str, obstacle: &str) {
+        Program::spawn(self.command(line)).says(obstacle);
     }
 
     #[track_caller]

@@ -3,7 +3,7 @@
 use minimq_protocol::code::request;
 use minimq_testkit::Program;
 
-use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, request_with};
+use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, WAIT, request_with};
 use crate::catalog::fixture::Setup;
 
 #[test]
@@ -86,7 +86,7 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
         "topic resize Orders --sets broker-a,broker-b -n {}",
         cluster.addr("n0")
     );
-    Program::spawn(cluster.command(&spread)).says("stopped groups would hold up the pause");
+    cluster.waits_for(&spread, "stopped groups would hold up the pause");
     cluster.stores("a", "Orders", 0, &[]);
 
     let mut first = cluster.switching(&format!("{spread} --ignore-group billing"));
@@ -124,4 +124,30 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
     cluster.ok(&format!("topic resize Orders --sets broker-b {AT_ONCE}"));
     cluster.has_queues("Orders", "b:2/2");
     cluster.stores("b", "Orders", 0, &[]);
+}
+
+#[test]
+fn a_topic_stays_ordered_if_the_name_servers_lose_their_files() {
+    let mut cluster = Setup::sets("a").start();
+    cluster.ok("topic create Orders --queues 2 --set order=true");
+    // A broker learns which topics are ordered when it registers.
+    cluster.stop("a");
+    cluster.start("a");
+    WAIT.until("the broker knows the order", || {
+        let topic = cluster.call(
+            "a",
+            request_with(request::GET_TOPIC_CONFIG, &[("topic", "Orders")]),
+        );
+        String::from_utf8_lossy(&topic.body).contains(r#""order":true"#)
+    });
+    cluster.kill("n0");
+    cluster.wipe("n0");
+    cluster.start("n0");
+    cluster.wait_for_registration("a");
+
+    cluster.fails_with("cluster init", INCOMPLETE, "order configuration of Orders");
+    let plan = cluster.json("topic resize Orders --queues 3 --dry-run");
+    assert_eq!(plan["topics"][0]["withPause"], true);
+    cluster.ok("topic alter Orders --set order=true");
+    assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-a:2");
 }

@@ -324,8 +324,12 @@ impl Filters {
             .or_else(|| self.lack_of_server())
     }
 
+    pub(crate) fn has_server(&self) -> bool {
+        self.runner.is_available()
+    }
+
     fn lack_of_server(&self) -> Option<String> {
-        if self.runner.is_available() {
+        if self.has_server() {
             return None;
         }
         let all = self.deployed.all_attached();

@@ -52,6 +52,7 @@ pub(crate) async fn turn(
         .await?;
     let mut moves = plan(session, set, direction).await?;
     if session.cx.dry_run {
+        session.warn_of_obstacle(&moves).await;
         return Ok(moves);
     }
     let undo = match direction {
@@ -145,7 +146,7 @@ async fn plan(
     }
     let others = survey
         .running
-        .iter()
+        .keys()
         .filter(|other| *other != set && session.is_active(other));
     let queues_at = |set| {
         survey
@@ -181,7 +182,9 @@ fn stopped_stand_ins<'s>(
     let mut stopped = BTreeSet::new();
     for entry in survey.topics.values() {
         let mut sets = session.write_queues(&entry.sets);
-        if sets.remove(set).is_some() && !sets.keys().any(|other| survey.running.contains(*other)) {
+        if sets.remove(set).is_some()
+            && !sets.keys().any(|other| survey.running.contains_key(*other))
+        {
             stopped.extend(sets.into_keys());
         }
     }
@@ -212,7 +215,7 @@ impl Planner<'_> {
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
         if needs_other_set {
-            self.place_elsewhere(own, &mut to)?;
+            self.place_elsewhere(topic, entry, own, &mut to)?;
         }
         let pauses = unfinished.is_some()
             || self.survey.is_ordered(topic)
@@ -278,13 +281,15 @@ impl Planner<'_> {
 
     fn place_elsewhere(
         &mut self,
+        topic: &str,
+        entry: &TopicEntry,
         own: Placement,
         placements: &mut Placements,
     ) -> Result<(), Failure> {
-        let emptiest = self
-            .queues
-            .iter_mut()
-            .min_by_key(|(other, queues)| (placements.contains_key(**other), **queues));
+        let emptiest = self.queues.iter_mut().min_by_key(|(other, queues)| {
+            let is_unfit = !self.survey.running[**other].suits(topic, entry);
+            (is_unfit, placements.contains_key(**other), **queues)
+        });
         let (other, queues) = emptiest.ok_or_else(|| no_other_set(self.set))?;
         *queues += i64::from(own.write);
         let read = placements

@@ -3,6 +3,7 @@
 //! Each step is stored in the catalog before it takes effect, and may be repeated. Brokers only obey the entries.
 
 pub(crate) mod drain;
+mod fitness;
 pub(crate) mod moves;
 pub(crate) mod resize;
 pub(crate) mod retire;

@@ -7,6 +7,7 @@ use minimq_protocol::internal::catalog::entries::{
 };
 use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
 
+use super::fitness::Fitness;
 use super::routes::{KeyMapping, store_order_configs, wait_for_routes};
 use super::session::{Session, not_yet, taken_over};
 use crate::failure::Failure;
@@ -86,9 +87,21 @@ impl Move {
     }
 
     fn grows(&self) -> bool {
-        self.target()
-            .iter()
-            .any(|(set, new)| new.write > self.seen.sets.get(set).map_or(0, |old| old.write))
+        self.target().keys().any(|set| self.grows_at(set))
+    }
+
+    fn grows_at(&self, set: &str) -> bool {
+        let write_queues = |placements: &Placements| placements.get(set).map_or(0, |own| own.write);
+        write_queues(self.target()) > write_queues(&self.seen.sets)
+    }
+
+    /// The sets that have the topic before or afterwards.
+    fn sets(&self) -> impl Iterator<Item = &str> {
+        self.resize
+            .from
+            .keys()
+            .chain(self.target().keys())
+            .map(String::as_str)
     }
 
     /// The topic's entry, or the one that it is about to get.
@@ -178,7 +191,8 @@ pub(super) fn replace_placements(entry: &mut TopicEntry, placements: &Placements
 impl Session<'_> {
     /// Pauses the ordered topics, and gives all topics their new write counts.
     pub(super) async fn switch(&self, moves: &[Move]) -> Result<(), Failure> {
-        self.check(moves).await?;
+        self.wait_until_applied(&sets_of(moves), &[]).await?;
+        self.until(async || self.check(moves).await).await?;
         self.prepare_broadcasters(moves).await?;
         self.claim(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|one| one.pauses()));
@@ -268,26 +282,56 @@ impl Session<'_> {
         .await
     }
 
-    /// Waits for what would otherwise prolong the pause.
+    /// For a dry run, which does not wait.
+    pub(super) async fn warn_of_obstacle(&self, moves: &[Move]) {
+        if let Err(failure) = self.check(moves).await {
+            report::warn(&format!(
+                "warning: the command would wait: {}",
+                failure.describe()
+            ));
+        }
+    }
+
+    /// Fails if these changes cannot begin yet.
     async fn check(&self, moves: &[Move]) -> Result<(), Failure> {
-        self.wait_until_applied(&sets_of(moves), &[]).await?;
-        let open = Vec::from_iter(
-            moves
-                .iter()
-                .filter(|one| one.pauses() && !one.seen.is_paused()),
-        );
-        self.until(async || {
-            let mut lag = self.lag(&open).await?;
-            lag.retain(|item| !item.has_members);
-            if lag.is_empty() {
-                return Ok(());
+        let mut open = Vec::from_iter(moves.iter().filter(|one| !one.seen.is_paused()));
+        self.check_fitness(&open).await?;
+        open.retain(|one| one.pauses());
+        let mut lag = self.lag(&open).await?;
+        lag.retain(|item| !item.has_members);
+        if lag.is_empty() {
+            return Ok(());
+        }
+        if lag.iter().all(|item| item.group.is_none()) {
+            return not_yet(format!(
+                "no group reads these messages yet, so start one or add --ignore-unread: {}",
+                summary(&lag)
+            ));
+        }
+        not_yet(format!(
+            "stopped groups would hold up the pause, so start them or name them in --ignore-group: {}",
+            summary(&lag)
+        ))
+    }
+
+    async fn check_fitness(&self, moves: &[&Move]) -> Result<(), Failure> {
+        let mut by_set = BTreeMap::new();
+        for one in moves {
+            for set in one.sets().filter(|set| !self.is_lost(set)) {
+                if !by_set.contains_key(set) {
+                    by_set.insert(
+                        set,
+                        Fitness::ask(self, set, &self.master(set).await?).await?,
+                    );
+                }
+                // Also at the old sets: the switch would wait in vain for one that cannot apply the topic's entry.
+                by_set[set].check_retention(&one.topic, &one.seen)?;
+                if one.grows_at(set) {
+                    by_set[set].check_filters(&one.topic)?;
+                }
             }
-            if lag.iter().all(|item| item.group.is_none()) {
-                return not_yet(format!("no group reads these messages yet, so start one or add --ignore-unread: {}", summary(&lag)));
-            }
-            not_yet(format!("stopped groups would hold up the pause, so start them or name them in --ignore-group: {}", summary(&lag)))
-        })
-        .await
+        }
+        Ok(())
     }
 
     /// A broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while they are empty.
@@ -440,11 +484,6 @@ impl Session<'_> {
     }
 }
 
-/// The sets that have these topics before or afterwards.
 fn sets_of(moves: &[Move]) -> BTreeSet<&str> {
-    moves
-        .iter()
-        .flat_map(|one| one.resize.from.keys().chain(one.target().keys()))
-        .map(String::as_str)
-        .collect()
+    moves.iter().flat_map(Move::sets).collect()
 }

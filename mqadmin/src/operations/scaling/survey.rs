@@ -6,6 +6,7 @@ use minimq_protocol::body::TopicFilterType;
 use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
 use minimq_protocol::name;
 
+use super::fitness::Fitness;
 use super::routes::{OrderConfigs, order_configs};
 use super::session::Session;
 use crate::failure::Failure;
@@ -16,7 +17,7 @@ pub(super) struct Survey {
     pub(super) topics: BTreeMap<String, TopicEntry>,
     pub(super) order_configs: OrderConfigs,
     /// The sets that have a master.
-    pub(super) running: BTreeSet<String>,
+    pub(super) running: BTreeMap<String, Fitness>,
     consumed_in_order: BTreeSet<String>,
 }
 
@@ -68,6 +69,10 @@ impl Survey {
             let is_of_group =
                 name.starts_with(name::RETRY_PREFIX) || name.starts_with(name::DLQ_PREFIX);
             if !is_of_group && !name::is_system_topic(&name) && !own_topics.contains(&&name) {
+                // The broker still knows this if the name servers have lost their files.
+                if topic.order {
+                    self.consumed_in_order.insert(name.clone());
+                }
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
                 entry.sys_flag = topic.topic_sys_flag;
@@ -88,7 +93,8 @@ impl Survey {
                     .map(|(topic, _)| topic.to_owned()),
             );
         }
-        self.running.insert(set);
+        let fitness = Fitness::ask(session, &set, addr).await?;
+        self.running.insert(set, fitness);
         Ok(())
     }
 }

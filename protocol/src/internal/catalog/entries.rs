@@ -194,6 +194,11 @@ impl TopicEntry {
             .is_some_and(|resize| resize.step != ResizeStep::Shrinking)
     }
 
+    /// Its attribute `reserve.time`.
+    pub fn reserved_hours(&self) -> Option<i64> {
+        self.attributes.get("reserve.time")?.parse().ok()
+    }
+
     /// Gives a set a placement.
     pub fn place(&mut self, set: &str, placement: Placement) {
         self.deleted_at.clear();

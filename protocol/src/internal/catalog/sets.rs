@@ -43,6 +43,10 @@ body! {
         is_caught_up: bool = "isCaughtUp";
         /// Whether it is the master of its set.
         is_master: bool = "isMaster";
+        /// Whether it could not run a deployed filter now.
+        lacks_filter_server: bool = "lacksFilterServer";
+        /// The longest `reserve.time` that it can honour. `None`: it has an archive.
+        longest_hours: Option<i64> = "longestHours";
         /// Why entries are not fully applied, by key. A pending mark has closed its topic. Only what the caller may see.
         pending: BTreeMap<String, String> = "pending";
         /// Whether it serves producers and consumers.

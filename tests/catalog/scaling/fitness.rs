@@ -1,0 +1,95 @@
+//! Sets that lack an archive or a filter server, or that do not know what their archive holds.
+
+use tempfile::TempDir;
+
+use super::{AT_ONCE, INCOMPLETE, REFUSED, WAIT};
+use crate::catalog::fixture::{Setup, TestCluster};
+use crate::mqadmin::filters::modulo;
+
+fn add_set_with_archive(cluster: &mut TestCluster, set: &str, archive: &TempDir) {
+    let broker = cluster.define_broker(set, 0);
+    let location = format!("archiveLocation={}", archive.path().display());
+    cluster.set_keys(&broker, [location]);
+    cluster.start(&broker);
+    cluster.settle();
+}
+
+#[test]
+fn an_archived_topic_goes_only_to_a_set_with_an_archive() {
+    let archive = tempfile::tempdir().unwrap();
+    let mut cluster = Setup::sets("b").start();
+    add_set_with_archive(&mut cluster, "a", &archive);
+    cluster.ok("topic create Kept --queues 1 -b broker-a --set reserve.time=365d");
+    for line in [
+        "topic resize Kept --sets broker-a,broker-b",
+        "broker drain broker-a",
+    ] {
+        let warning = cluster.run(&format!("{line} --dry-run")).err;
+        assert!(warning.contains("broker-b has no archive"), "{warning}");
+        cluster.waits_for(line, "broker-b has no archive");
+        cluster.has_queues("Kept", "a:1/1");
+    }
+    add_set_with_archive(&mut cluster, "c", &archive);
+    cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+    cluster.has_queues("Kept", "a:1/0 c:1/1");
+}
+
+#[test]
+fn a_filtered_topic_waits_for_the_filter_server_of_its_new_set() {
+    let mut cluster = Setup::sets("a").filter_servers().start();
+    cluster.ok("topic create Orders --queues 1");
+    cluster.ok("group create billing");
+    cluster.write("module.wat", &modulo(2, 0));
+    cluster.ok("filter deploy even module.wat");
+    cluster.ok("filter attach even -g billing -t Orders");
+    let broker = cluster.define_broker("b", 0);
+    cluster.spawn(&broker);
+    let spread = "topic resize Orders --sets broker-a,broker-b";
+    cluster.waits_for(spread, "broker-b has no filter server");
+    cluster.has_queues("Orders", "a:1/1");
+    cluster.start("b-filter");
+    cluster.ok(spread);
+}
+
+#[test]
+fn messages_that_a_set_cannot_archive_are_left_at_it() {
+    let archive = tempfile::tempdir().unwrap();
+    let mut cluster = Setup::sets("b").start();
+    add_set_with_archive(&mut cluster, "a", &archive);
+    cluster.ok("topic create Kept --queues 1");
+    cluster.stores("b", "Kept", 0, &[]);
+    cluster.fails(
+        "topic alter Kept -b broker-a --set reserve.time=365d",
+        INCOMPLETE,
+    );
+    cluster.ok(&format!("broker drain broker-b {AT_ONCE}"));
+    cluster.fails_with(
+        "broker retire broker-b --abandon lag",
+        REFUSED,
+        "archived: 1 in Kept",
+    );
+}
+
+#[test]
+fn a_set_that_has_lost_its_store_does_not_take_its_archive_for_empty() {
+    let archive = tempfile::tempdir().unwrap();
+    let mut cluster = Setup::sets("ab")
+        .keys([format!("archiveLocation={}", archive.path().display())])
+        .start();
+    cluster.ok("topic create Kept --queues 1 --set reserve.time=365d");
+    let marker = archive.path().join("DefaultCluster/broker-a/owner.id");
+    WAIT.until("the archive is in use", || marker.exists());
+    cluster.stop("a");
+    cluster.wipe("a");
+    cluster.start("a");
+
+    let unknown = "archived: an unknown number";
+    cluster.fails_with(
+        &format!("topic resize Kept --sets broker-b {AT_ONCE}"),
+        INCOMPLETE,
+        unknown,
+    );
+    cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+    cluster.fails_with("broker retire broker-a", REFUSED, unknown);
+    cluster.ok("broker retire broker-a --abandon archived");
+}
