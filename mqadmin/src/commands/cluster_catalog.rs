@@ -104,32 +104,26 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
         }
         Origin::Existing => format!("the catalog of {cluster} already exists"),
     };
-    let lost_order = match done.origin {
-        Origin::Rebuilt(_) => describe_lost_order(cx, cluster).await,
-        Origin::Merged | Origin::Existing => None,
-    };
     let joined = (!done.joined.is_empty() && !cx.dry_run)
         .then(|| format!("joined: {}", done.joined.join(", ")));
-    Ok(
-        merge_report(cx, &done.version, &done.differences, &done.joined)
-            .line(result)
-            .lines(joined)
-            .missing(done.missing)
-            .missing(lost_order),
-    )
+    let report = merge_report(cx, &done.version, &done.differences, &done.joined)
+        .line(result)
+        .lines(joined)
+        .missing(done.missing);
+    Ok(match done.origin {
+        Origin::Rebuilt(_) => rebuild_order(cx, cluster, report).await,
+        Origin::Merged | Origin::Existing => report,
+    })
 }
 
-/// Order configurations are not in the catalog, but are often lost with it. No broker knows the sequence of their sets.
-async fn describe_lost_order(cx: &Context, cluster: &str) -> Option<String> {
-    match order_config::lost(cx, cluster).await {
-        Ok(topics) if topics.is_empty() => None,
-        Ok(topics) => Some(format!(
-            "the name servers have also lost the order configuration of {}: pause each topic's producers until its groups have no lag, \
-             and run `mqadmin topic alter TOPIC --set order=true`",
-            topics.join(", ")
-        )),
-        Err(failure) => Some(format!(
-            "the order configurations could not be checked: {}",
+/// Order configurations are not in the catalog, but are often lost with it.
+async fn rebuild_order(cx: &Context, cluster: &str, report: Report) -> Report {
+    match order_config::replace_lost(cx, cluster).await {
+        Ok(topics) => report.with_warnings(topics.iter().map(|topic| {
+            format!("the name servers have also lost the order configuration of {topic}, which may have moved its keys: the rebuild makes a new one")
+        })),
+        Err(failure) => report.partly(format!(
+            "the order configurations could not be rebuilt, so check `order` in `mqadmin topic describe`: {}",
             failure.describe()
         )),
     }

@@ -50,8 +50,10 @@ pub(crate) async fn store(cx: &Context, topic: &str, value: Option<&str>) -> Res
     }
 }
 
-/// The topics that a master knows as ordered, and for which the name servers have no order configuration.
-pub(crate) async fn lost(cx: &Context, cluster: &str) -> Result<Vec<String>, Failure> {
+/// Gives each topic that a master knows as ordered an order configuration, if it has none. Returns these topics.
+///
+/// The sets are sorted by name, as producers sort them without one. So this moves no key.
+pub(crate) async fn replace_lost(cx: &Context, cluster: &str) -> Result<Vec<String>, Failure> {
     let mut ordered = BTreeSet::new();
     for master in cx
         .places(Some(cluster))
@@ -60,14 +62,31 @@ pub(crate) async fn lost(cx: &Context, cluster: &str) -> Result<Vec<String>, Fai
         .filter(|place| place.id == 0)
     {
         let mut topics = cx.admin.full_topics(&master.addr).await?.topic_config_table;
-        topics.retain(|_, topic| topic.order);
+        topics.retain(|_, topic| topic.order && topic.write_queue_nums > 0);
         ordered.extend(topics.into_keys());
     }
-    let mut lost = Vec::new();
+    // All are read first: once a name server has one order configuration, brokers take the other topics for unordered.
+    let mut lost = BTreeMap::new();
     for topic in ordered {
         if cx.admin.order_config(&topic).await?.is_none() {
-            lost.push(topic);
+            let route = cx.admin.topic_route(&topic).await?;
+            let writable = route
+                .data
+                .queue_datas
+                .iter()
+                .filter(|set| set.write_queue_nums > 0);
+            let queues = WriteQueues::from_iter(
+                writable.map(|set| (set.broker_name.as_str(), set.write_queue_nums)),
+            );
+            if !queues.is_empty() {
+                lost.insert(topic, with_queues("", queues, OtherSets::Remove));
+            }
         }
     }
-    Ok(lost)
+    if !cx.dry_run {
+        for (topic, value) in &lost {
+            store(cx, topic, Some(value)).await?;
+        }
+    }
+    Ok(lost.into_keys().collect())
 }

@@ -145,9 +145,10 @@ fn a_topic_stays_ordered_if_the_name_servers_lose_their_files() {
     cluster.start("n0");
     cluster.wait_for_registration("a");
 
-    cluster.fails_with("cluster init", INCOMPLETE, "order configuration of Orders");
-    let plan = cluster.json("topic resize Orders --queues 3 --dry-run");
-    assert_eq!(plan["topics"][0]["withPause"], true);
-    cluster.ok("topic alter Orders --set order=true");
+    let warning = cluster.run("cluster init").err;
+    assert!(
+        warning.contains("order configuration of Orders"),
+        "{warning}"
+    );
     assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-a:2");
 }

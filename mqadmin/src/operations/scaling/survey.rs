@@ -69,10 +69,6 @@ impl Survey {
             let is_of_group =
                 name.starts_with(name::RETRY_PREFIX) || name.starts_with(name::DLQ_PREFIX);
             if !is_of_group && !name::is_system_topic(&name) && !own_topics.contains(&&name) {
-                // The broker still knows this if the name servers have lost their files.
-                if topic.order {
-                    self.consumed_in_order.insert(name.clone());
-                }
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
                 entry.sys_flag = topic.topic_sys_flag;
