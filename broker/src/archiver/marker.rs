@@ -3,11 +3,12 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_store::StoreError;
 use minimq_store::backup::RESTORED;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::base::Refusal;
 use crate::state::{Change, Owner, Tenure};
@@ -58,12 +59,18 @@ impl Archiver {
     }
 
     /// Whether an earlier store of this set may have archived messages that the journal does not list.
-    pub(crate) fn may_have_unlisted_messages(&self) -> bool {
+    pub(crate) async fn may_have_unlisted_messages(&self, patience: Duration) -> bool {
         let is_marked = self
             .archived
             .owner()
             .is_some_and(|owner| owner.tenure == Tenure::Marked);
-        !is_marked || self.awaits_adoption()
+        // A new store has not read the marker yet, unless it has something to archive.
+        if self.place.is_some() && !is_marked {
+            let Ok(Ok(_)) = timeout(patience, self.read_marker()).await else {
+                return true;
+            };
+        }
+        self.awaits_adoption()
     }
 
     /// Reads the marker, and refuses unless this broker may change the archive.

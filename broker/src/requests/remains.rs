@@ -8,6 +8,7 @@ use std::time::Duration;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::internal::remains::{Remainder, Remains, RemainsKind, RemainsQuery};
 use minimq_protocol::{Command, name};
+use tokio::runtime::Handle;
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -19,6 +20,8 @@ use super::context::{Handled, success};
 
 /// How long a count waits until the queues have the messages that were stored before it.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
+/// A stalled archive must not hold up other administrative requests for long.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 const HOUR_MS: i64 = 3_600_000;
 
 /// By topic, the lowest queue id that counts.
@@ -59,6 +62,9 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.waiting.extend_census(&mut census, &is_wanted)?;
         counter.items.extend(census.into_items());
         counter.kept(&topics)?;
+        if is_whole_set || topics.keys().any(|topic| needs_archive(broker, topic)) {
+            counter.unlisted_in_archive();
+        }
         if is_whole_set {
             counter.all_of(
                 RemainsKind::DeadLetters,
@@ -82,6 +88,10 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
     Err(Refusal::error(
         "the newest messages still wait for the slaves or the disk, so try again",
     ))
+}
+
+fn needs_archive(broker: &Broker, topic: &str) -> bool {
+    broker.log.tables().listed_hours(topic) > 0 || broker.cluster.lacks_archive_for(topic)
 }
 
 fn all_topics(broker: &Broker) -> FirstQueues {
@@ -207,29 +217,23 @@ impl Counter<'_> {
                 self.add(remainder);
                 // Brokers use only the first queue, but a producer may have sent to others.
                 self.all_of(RemainsKind::DeadLetters, topic, 1);
-            } else if !topic.starts_with(name::RETRY_PREFIX) {
-                self.archived(topic, first);
+            } else if needs_archive(self.broker, topic) && !topic.starts_with(name::RETRY_PREFIX) {
+                self.all_of(RemainsKind::Archived, topic, first);
             }
         }
         Ok(())
     }
 
-    fn archived(&mut self, topic: &str, first: i32) {
-        let Broker {
-            log,
-            archiver,
-            cluster,
-            ..
-        } = self.broker;
-        let is_archived = log.tables().listed_hours(topic) > 0;
-        if is_archived && archiver.may_have_unlisted_messages() {
+    fn unlisted_in_archive(&mut self) {
+        let question = self
+            .broker
+            .archiver
+            .may_have_unlisted_messages(ARCHIVE_WAIT);
+        if Handle::current().block_on(question) {
             let mut remainder = Remainder::default();
             remainder.kind = RemainsKind::Archived;
-            remainder.topic = Some(topic.to_owned());
             remainder.is_count_unknown = true;
             self.items.push(remainder);
-        } else if is_archived || cluster.lacks_archive_for(topic) {
-            self.all_of(RemainsKind::Archived, topic, first);
         }
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn summary(items: &[Remainder]) -> String {
             .ends_ms
             .map(|ms| format!(" (until {})", text::time_or_na(ms)));
         let count = match item.is_count_unknown {
-            true => "an unknown number (`mqadmin archive describe` says why)".to_owned(),
+            true => "an unknown number (the archive does not answer, or another store wrote it: see `mqbroker --restore-archive`)".to_owned(),
             false => item.count.to_string(),
         };
         format!(

@@ -59,7 +59,7 @@ body! {
         is_count_unknown: bool = "isCountUnknown";
         /// Their kind.
         kind: RemainsKind = "kind";
-        /// `None`: waiting messages that were counted without being read.
+        /// `None`: waiting messages that were counted without being read, or the unknown ones of an archive.
         topic: Option<String> = "topic";
     }
 }

@@ -90,6 +90,12 @@ fn a_set_that_has_lost_its_store_does_not_take_its_archive_for_empty() {
         unknown,
     );
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+
+    // The archive may also have dead letters, of whose topics a new store knows nothing.
+    cluster.stop("a");
+    cluster.ok("topic delete Kept");
+    cluster.wipe("a");
+    cluster.start("a");
     cluster.fails_with("broker retire broker-a", REFUSED, unknown);
     cluster.ok("broker retire broker-a --abandon archived");
 }
