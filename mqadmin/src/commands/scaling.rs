@@ -150,10 +150,6 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
 
 async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
     let session = args.begin(cx).await?;
-    let abandoned = match direction {
-        Direction::Drain => Vec::new(),
-        Direction::Resume => retire::count_abandoned(&session, &args.set).await?,
-    };
     let moves = drain::turn(&session, &args.set, direction).await?;
     let report = headline(cx, "set", &args.set, direction.state().as_str())
         .section("topics", moves_table(&moves));
@@ -162,10 +158,7 @@ async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
             "left",
             remains_table(&retire::count(&session, &args.set).await?),
         ),
-        Direction::Resume if abandoned.is_empty() => report,
-        Direction::Resume => report.section("left", remains_table(&abandoned)).line(
-            "The set lost its topics when it retired. To make their messages readable, add it with `mqadmin topic resize TOPIC --sets`.",
-        ),
+        Direction::Resume => report,
     })
 }
 

@@ -131,9 +131,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     cluster.ok("topic create Work --queues 1");
     cluster.ok("topic create Kept --queues 1 --set reserve.time=365d");
     cluster.ok("group create billing");
-    WAIT.until("the set has claimed its empty archive", || {
-        cluster.json("broker describe broker-a")["left"] == serde_json::json!([])
-    });
+    assert_eq!(left(&cluster), "");
     cluster.stores("a", "Kept", 0, &[]);
     let [first, second, third] = [(); 3].map(|()| cluster.stores("a", "Work", 0, &[]));
     cluster.commit_billing("a", "Work", 0, 1);
@@ -224,8 +222,12 @@ fn a_retired_set_that_returns_gets_all_its_old_queues_read() {
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
     cluster.ok("broker retire broker-a --abandon lag");
 
-    let resumed = cluster.json("broker resume broker-a");
-    assert_eq!(resumed["left"][0]["topic"], "Work");
+    let warning = cluster.run("broker resume broker-a --dry-run").err;
+    assert!(warning.contains("lag: 1 in Work"), "{warning}");
+    cluster.has_queues("Work", "b:2/2");
+    cluster.ok("broker resume broker-a --ordered Work");
+    cluster.has_queues("Work", "a:8/0 b:2/2");
+    assert_eq!(left(&cluster), "lag=1");
     let spread = format!("topic resize Work --sets broker-a,broker-b {AT_ONCE}");
     cluster.fails_with(&spread, INCOMPLETE, "lag: 1 in Work");
     cluster.has_queues("Work", "a:8/2 b:2/2");

@@ -8,6 +8,7 @@ use minimq_protocol::internal::catalog::entries::{
 use minimq_protocol::perm;
 
 use super::moves::{Move, busy};
+use super::reopen::reopen;
 use super::routes::wait_for_routes;
 use super::session::{Session, taken_over};
 use super::survey::Survey;
@@ -50,6 +51,9 @@ pub(crate) async fn turn(
     session
         .wait_until_applied(&BTreeSet::from([set]), &[])
         .await?;
+    if direction == Direction::Resume && session.set(set)?.state == SetState::Retired {
+        reopen(session, set).await?;
+    }
     let mut moves = plan(session, set, direction).await?;
     if session.cx.dry_run {
         session.warn_of_obstacle(&moves).await;

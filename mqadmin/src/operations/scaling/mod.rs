@@ -5,6 +5,7 @@
 pub(crate) mod drain;
 mod fitness;
 pub(crate) mod moves;
+mod reopen;
 pub(crate) mod resize;
 pub(crate) mod retire;
 mod routes;

@@ -10,7 +10,6 @@ use super::moves::{Move, busy, replace_placements};
 use super::session::{Session, not_yet};
 use super::survey::Survey;
 use crate::failure::Failure;
-use crate::operations::topics::BROKER_QUEUE_LIMIT;
 use crate::queries::remains::summary;
 use crate::report;
 
@@ -69,64 +68,7 @@ pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result
     warn_of_priorities(topic, entry, &to);
     let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
     let pauses = moves_keys && (wanted.is_ordered || survey.is_ordered(topic));
-    let mut change = Move::new(session, topic, entry, to, pauses)?;
-    if !entry.is_paused() {
-        reopen_old_queues(session, entry, &mut change).await?;
-    }
-    run(session, change).await
-}
-
-/// A set that gets a topic back may have messages in more queues than it gets. Those count as queues that go, so they are read first.
-async fn reopen_old_queues(
-    session: &Session<'_>,
-    entry: &TopicEntry,
-    change: &mut Move,
-) -> Result<(), Failure> {
-    for set in &entry.left {
-        let Some(&new) = change.target().get(set) else {
-            continue;
-        };
-        session
-            .wait_until_applied(&BTreeSet::from([set.as_str()]), &[])
-            .await?;
-        // Nothing records the old number, and a timer may wait for a queue that is still empty. Too many queues do no harm.
-        let mut read = new.read;
-        while (1..BROKER_QUEUE_LIMIT).contains(&read)
-            && has_remains_from(session, set, &change.topic, read).await?
-        {
-            read = BROKER_QUEUE_LIMIT.min(2 * read);
-        }
-        if read > new.read {
-            change.resize.from.insert(
-                set.clone(),
-                Placement {
-                    read,
-                    write: 0,
-                    ..new
-                },
-            );
-        }
-    }
-    Ok(())
-}
-
-async fn has_remains_from(
-    session: &Session<'_>,
-    set: &str,
-    topic: &str,
-    first_queue: i32,
-) -> Result<bool, Failure> {
-    let mut query = RemainsQuery::default();
-    query.first_queues = Some(BTreeMap::from([(topic.to_owned(), first_queue)]));
-    query.with_removed_queues = true;
-    let remains = session
-        .until(async || session.remains(set, &query).await)
-        .await?;
-    // The other items appear whichever queues are counted.
-    Ok(remains
-        .items
-        .iter()
-        .any(|item| item.topic.is_some() && !item.is_count_unknown))
+    run(session, Move::new(session, topic, entry, to, pauses)?).await
 }
 
 fn warn_of_priorities(topic: &str, entry: &TopicEntry, to: &Placements) {

@@ -83,32 +83,11 @@ fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
 }
 
 pub(crate) async fn count(session: &Session<'_>, set: &str) -> Result<Vec<Remainder>, Failure> {
-    ask(session, set, &RemainsQuery::default()).await
-}
-
-/// What a retired set still has. Any other set has abandoned nothing.
-pub(crate) async fn count_abandoned(
-    session: &Session<'_>,
-    set: &str,
-) -> Result<Vec<Remainder>, Failure> {
-    if session.set(set)?.state != SetState::Retired {
-        return Ok(Vec::new());
-    }
-    let mut query = RemainsQuery::default();
-    query.with_removed_queues = true;
-    ask(session, set, &query).await
-}
-
-async fn ask(
-    session: &Session<'_>,
-    set: &str,
-    query: &RemainsQuery,
-) -> Result<Vec<Remainder>, Failure> {
     session
         .wait_until_applied(&BTreeSet::from([set]), &[])
         .await?;
     session
-        .until(async || Ok(session.remains(set, query).await?.items))
+        .until(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
         .await
 }
 

@@ -1,0 +1,109 @@
+//! Makes the messages readable that a set gave up when it retired.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::internal::catalog::entries::{
+    Placement, Resize, ResizeStep, SetState, TopicEntry,
+};
+use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+
+use super::moves::busy;
+use super::session::{Session, taken_over};
+use crate::failure::Failure;
+use crate::operations::topics::BROKER_QUEUE_LIMIT;
+use crate::queries::remains::summary;
+use crate::report;
+
+/// Each topic with such messages becomes as if a resize were taking it away from the set: its queues there are read, but take no sends.
+pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {
+    let abandoned = count(session, set, None).await?;
+    if abandoned.is_empty() {
+        return Ok(());
+    }
+    report::warn(&format!(
+        "warning: resuming {set} brings back the messages that it gave up: {}",
+        summary(&abandoned)
+    ));
+    if session.cx.dry_run {
+        return Ok(());
+    }
+    let mut placements = BTreeMap::new();
+    for (topic, entry) in session.all::<TopicEntry>()? {
+        let may_belong = |item: &Remainder| item.topic.as_ref().is_none_or(|name| *name == topic);
+        if entry.left.contains(set)
+            && abandoned.iter().any(may_belong)
+            && let Some(model) = entry.sets.values().max_by_key(|other| other.read)
+        {
+            let read = enough_queues(session, set, &topic, model.read.max(1)).await?;
+            placements.insert(
+                topic,
+                Placement {
+                    read,
+                    write: 0,
+                    ..*model
+                },
+            );
+        }
+    }
+    session
+        .change(&|edits| {
+            if session.set(set)?.state != SetState::Retired {
+                return Err(taken_over(set));
+            }
+            for (topic, placement) in &placements {
+                let mut entry: TopicEntry = session.get(topic)?.ok_or_else(|| taken_over(topic))?;
+                let resize = entry.resize.get_or_insert_with(|| Resize {
+                    from: entry.sets.clone(),
+                    to: entry.sets.clone(),
+                    step: ResizeStep::Shrinking,
+                    ..Resize::default()
+                });
+                if resize.step != ResizeStep::Shrinking {
+                    return Err(busy(topic, resize));
+                }
+                // A run that still waits would take the placement away again.
+                resize.owner = session.owner;
+                resize.from.insert(set.to_owned(), *placement);
+                entry.place(set, *placement);
+                edits.set(topic, &entry);
+            }
+            Ok(())
+        })
+        .await
+}
+
+/// Nothing records how many queues the set had, and a timer may wait for one that is still empty. Too many do no harm.
+async fn enough_queues(
+    session: &Session<'_>,
+    set: &str,
+    topic: &str,
+    mut queues: i32,
+) -> Result<i32, Failure> {
+    while queues < BROKER_QUEUE_LIMIT {
+        let beyond = count(
+            session,
+            set,
+            Some(BTreeMap::from([(topic.to_owned(), queues)])),
+        )
+        .await?;
+        // An item without a topic appears whichever queues are counted.
+        if beyond.iter().all(|item| item.topic.is_none()) {
+            break;
+        }
+        queues = BROKER_QUEUE_LIMIT.min(2 * queues);
+    }
+    Ok(queues)
+}
+
+async fn count(
+    session: &Session<'_>,
+    set: &str,
+    first_queues: Option<BTreeMap<String, i32>>,
+) -> Result<Vec<Remainder>, Failure> {
+    let mut query = RemainsQuery::default();
+    query.first_queues = first_queues;
+    query.with_removed_queues = true;
+    session
+        .until(async || Ok(session.remains(set, &query).await?.items))
+        .await
+}
