@@ -9,7 +9,7 @@ use minimq_protocol::message::RecordRef;
 use minimq_store::commit_log::scanner::LogScanner;
 
 use crate::log::journal::is_journal_record;
-use crate::log::journal::record::changes_in;
+use crate::log::journal::record::{changes_in, changes_in_snapshot};
 use crate::services::Broker;
 use crate::state::{ArchiveEdit, Change};
 
@@ -61,8 +61,12 @@ impl ArchiveAudit {
                 .insert(record.physical_offset(), record.topic().to_owned());
         }
         if is_journal_record(record) {
+            // If the record of a segment was damaged before it was confirmed, only a snapshot names that segment.
+            let mut repeated = changes_in_snapshot(record.body());
+            repeated.retain(|change| matches!(change, Change::Archive { .. }));
             changes_in(record.body())
                 .into_iter()
+                .chain(repeated)
                 .for_each(|change| self.apply(change));
         }
     }

@@ -144,8 +144,20 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn seeds_with_rare_crossings_pass() {
-    let of_brokers = [1537, 3382, 3477, 3557, 4361, 5172, 5761, 8016, 8786, 8930]
-        .map(|seed| (seed, World::run as Course));
+    let of_brokers = [
+        1537,
+        3382,
+        3477,
+        3557,
+        4361,
+        5172,
+        5761,
+        8016,
+        8786,
+        8930,
+        1_798_708_111_152,
+    ]
+    .map(|seed| (seed, World::run as Course));
     let of_clusters = [66, 710, 988].map(|seed| (seed, cluster::run as Course));
     for (seed, course) in of_brokers.into_iter().chain(of_clusters) {
         run(seed, course);

@@ -91,6 +91,17 @@ pub(super) fn changes(mut bytes: &[u8]) -> Option<Vec<Change>> {
 /// The changes in the body of a record that is no part of a snapshot.
 #[cfg(test)]
 pub(crate) fn changes_in(body: &[u8]) -> Vec<Change> {
-    let record = Record::of(body).filter(|record| record.head.kind == Kind::Changes);
+    changes_if(Kind::Changes, body)
+}
+
+/// The changes in the body of a record that is a part of a snapshot.
+#[cfg(test)]
+pub(crate) fn changes_in_snapshot(body: &[u8]) -> Vec<Change> {
+    changes_if(Kind::Part, body)
+}
+
+#[cfg(test)]
+fn changes_if(kind: Kind, body: &[u8]) -> Vec<Change> {
+    let record = Record::of(body).filter(|record| record.head.kind == kind);
     record.map_or_else(Vec::new, |record| record.changes)
 }
