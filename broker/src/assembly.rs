@@ -350,6 +350,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         account: account.clone(),
         access: access.clone(),
         users: SetUsers::open(access.as_ref(), &log, &keys),
+        repair_trouble: Mutex::default(),
         stopping: stopping.clone(),
         start_again: start_again.clone(),
         tasks: tasks.clone(),

@@ -21,15 +21,24 @@ impl Broker {
         if proxy.as_ref().is_some_and(|trouble| !trouble.is_waiting) {
             return proxy;
         }
-        if let Some(gap) = self.log.journal.gap() {
-            return Some(Trouble::new(gap.trouble()));
+        if let Err(refusal) = self.log.refuse_while_damaged() {
+            return Some(Trouble::new(refusal.remark));
         }
         if let Some(reason) = self.replication.why_no_users() {
             return Some(Trouble::new(reason));
         }
         // The cleaner's last look at the disks can be 10 s old.
         self.store.cleaner().check_disks();
-        let timers = self.waiting.waits.trouble();
+        let unreadable_part = self.replication.repair_trouble.lock().clone();
+        // If the timers wait for a damaged record, only the second reason names the remedy.
+        let timers = self
+            .waiting
+            .waits
+            .trouble()
+            .map(|timers| match &unreadable_part {
+                Some(damage) => format!("{timers}; {damage}"),
+                None => timers,
+            });
         match (self.why_no_messages(), self.replication.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => {
                 // A full disk can stop the timers too, and a failing archive can fill the disk.
@@ -67,6 +76,8 @@ impl Broker {
                     .trouble(&name_servers_of(&self.config.get()))
             })
             .map(Trouble::new)
+            // Only the readers of the damaged records wait.
+            .or_else(|| Some(Trouble::new(unreadable_part?).waiting()))
             .or_else(|| Some(Trouble::new(self.replication.why_users_unstored()?).waiting()))
             .or_else(|| Some(Trouble::new(self.cluster.warning()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.

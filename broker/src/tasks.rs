@@ -59,6 +59,7 @@ impl Broker {
             Box::pin(self.sends.dedup.clone().keep_windows(self.stopping.clone())),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
+            Box::pin(self.replication.clone().keep_repairing()),
             Box::pin(self.cluster.clone().keep_following()),
         ]);
         if self.config.get().broker.enable_calc_filter_bit_map {

@@ -840,7 +840,7 @@ fn damage(book: &mut Book, data: &Path) {
     book.take(Kept::Loose, &["damagedRecords"]);
     let told = [
         "ERROR damaged",
-        "  why:    they are never served",
+        "  why:    this broker does not deliver",
         "  remedy: `mqadmin damagedRecords`",
     ];
     book.take(Kept::Only(&told), &["clusterDiagnose"]);

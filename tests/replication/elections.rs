@@ -286,3 +286,47 @@ async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
     // About 1 s is left. A lease that was renewed until the election would take 6 s.
     assert!(elected.elapsed() < Duration::from_millis(5_500));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_has() {
+    let folder = minimq_testkit::folder_in_memory();
+    let (_servers, addresses) = quick_name_servers(folder.path());
+    let settings = ["brokerRole=SYNC_MASTER", "minInSyncReplicas=3"];
+    let (client, mut brokers) = elected_set(folder.path(), &addresses, &settings).await;
+    let mut wire = Wire::connect(&brokers[0].address).unwrap();
+    for body in ["lost by two", "lost by all", "sound"] {
+        // On a busy machine a slave may fall out of sync. A repeat would put the body into the log twice.
+        WAIT.until("a stored message", || {
+            wire.call(&send_request("T", body, ""))
+                .ext
+                .contains("msgId")
+        });
+    }
+    WAIT.until("all have the messages", || {
+        wire.call(&send_request("Probe", "x", "")).code == 0
+    });
+    brokers.iter_mut().for_each(Program::kill);
+    let restart_without = |id: usize, bodies: &[&str]| {
+        let path = folder.path().join(format!("b{id}/commitlog/{:020}", 0));
+        let mut log = std::fs::read(&path).unwrap();
+        for body in bodies {
+            let at = log
+                .windows(body.len())
+                .position(|bytes| bytes == body.as_bytes());
+            log[at.unwrap()] ^= 1;
+        }
+        std::fs::write(path, log).unwrap();
+        start_member(folder.path(), id, &addresses, &settings)
+    };
+    let early = [1, 2].map(|id| restart_without(id, &["lost by two", "lost by all"]));
+    early[1].says("does not answer");
+    let _late = restart_without(0, &["lost by all"]);
+    let producer = client.producer("P").build().await.unwrap();
+    let sent = async || producer.send(Message::new("T", "later")).await.is_ok();
+    WAIT.until_async("a new master", sent).await;
+    let heard = Heard::start(&client, "all", "T").await;
+    WAIT.until("the messages", || {
+        heard.has("lost by two") && heard.has("sound")
+    });
+    heard.end().await;
+}

@@ -24,8 +24,8 @@ pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
 pub(crate) use peers::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
-    account_of, client_of,
+    Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, Target, TopicReader,
+    TopicReaders, account_of, client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;

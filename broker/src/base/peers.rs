@@ -30,6 +30,9 @@ pub(crate) enum PeerError {
     Refused { code: i32, remark: String },
 }
 
+/// The id of a master in the routes.
+pub(crate) const MASTER_ID: i64 = 0;
+
 /// A call under way. It owns what it needs, so a task of its own can wait for it.
 pub(crate) type Call<T> = BoxFuture<'static, Result<T, PeerError>>;
 
@@ -138,6 +141,9 @@ pub(crate) trait Peers: Send + Sync {
     /// The broker sets that a name server knows, by name.
     fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>>;
 
+    /// The addresses of all members of an elected set.
+    fn elected_members(&self, server: Target<'_>, set: &str) -> Call<Vec<String>>;
+
     /// The names of the broker sets in a topic's route.
     fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>>;
 
@@ -167,6 +173,9 @@ pub(crate) trait Peers: Send + Sync {
 
     /// Connects to a master's port for slaves.
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>>;
+
+    /// Where another broker's log begins and ends.
+    fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>>;
 
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;

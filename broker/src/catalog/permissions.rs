@@ -29,7 +29,7 @@ impl Catalog {
                 self.identity.store_host.ip()
             )));
         }
-        self.log.journal.refuse_with_gap()?;
+        self.log.refuse_while_damaged()?;
         let settings = self.group_or_create(group).ok_or_else(|| {
             let missing = format!("subscription group [{group}] does not exist, {FAQ}");
             self.no_group(group, missing)

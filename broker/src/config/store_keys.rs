@@ -71,6 +71,9 @@ minimq_common::config! {
         max_message_size: i64 = 4_194_304, "maxMessageSize", mutable, range(1..=16_000_000);
         /// Verifies the checksum of each message that crash recovery reads.
         check_crc_on_recover: bool = true, "checkCRCOnRecover";
+        /// Gives up a damaged message even if a member of the broker set that may have a sound copy does not answer. Otherwise the
+        /// broker waits for that member.
+        skip_damaged_records: bool = false, "skipDamagedRecords", mutable;
         /// If fewer 4 KiB pages than this are unflushed, they wait for a later flush, at most for
         /// `flushCommitLogThoroughInterval`.
         flush_commit_log_least_pages: i64 = 4, "flushCommitLogLeastPages", mutable, range(0..=i64::MAX);

@@ -100,7 +100,7 @@ impl Load {
         let chunk = self.queues.next_chunk()?;
         // In the order of the log, neighbours take one read.
         let places: Vec<_> = chunk.iter().rev().map(|(place, _)| *place).collect();
-        let records = dedup.store.reader().records(&places)?;
+        let records = minimq_store::internal::sound_records(&dedup.store, &places)?;
         for (record, (_, queue)) in records.into_iter().rev().zip(chunk) {
             let record = record.and_then(|record| MessageView::parse(record).ok());
             let Some(record) = record.filter(|record| record.physical_offset() < self.below) else {

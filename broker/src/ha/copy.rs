@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use minimq_store::{
     Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, StoreError,
-    whole_len,
+    internal, whole_len,
 };
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
@@ -17,6 +17,7 @@ use crate::base::LogStream;
 use crate::log::journal::Gap;
 use crate::log::records::wait_for_room;
 
+use super::comparison::Comparison;
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
@@ -65,6 +66,11 @@ pub(super) enum CopyError {
     Deleted(i64),
     #[error("the {len} bytes after offset {at} contain no complete record")]
     NoRecord { at: i64, len: usize },
+    #[error(
+        "{0}. If this lasts, its log has a hole that no member can fill: see `mqadmin damagedRecords`. This slave gets past it when \
+         retention has deleted that file there"
+    )]
+    Hole(ReplicaError),
     #[error(transparent)]
     Mismatch(#[from] LogMismatch),
     #[error("this slave's log cannot be read: {0}")]
@@ -83,6 +89,7 @@ impl CopyError {
             Self::OwnAddress
                 | Self::Mismatch(_)
                 | Self::Append(_)
+                | Self::Hole(_)
                 | Self::Users(ReceiveError::Unusable(_) | ReceiveError::Refused(_))
                 | Self::Join(JoinError::Refused(_))
         )
@@ -198,6 +205,7 @@ pub(super) struct LogCopy<'b> {
     last_ack: (i64, Instant),
     /// The end that the last progress message named, and when it was logged.
     last_progress: (i64, Instant),
+    comparison: Comparison,
     is_compared: bool,
     has_caught_up: bool,
     /// The master knows [`Frame::Leave`], and has not got it yet.
@@ -237,6 +245,7 @@ impl<'b> LogCopy<'b> {
             heartbeats: 0,
             last_ack: (start.from, now),
             last_progress: (start.own.end, now),
+            comparison: Comparison::EqualSoFar,
             is_compared: false,
             has_caught_up: false,
         }
@@ -422,7 +431,9 @@ impl<'b> LogCopy<'b> {
             let own = read_log(self.ha.store.log(), self.at, most).await?;
             let own = own.ok_or(CopyError::Deleted(self.at))?;
             let theirs = bytes.split_to(own.len());
-            self.start.compare(self.at, &own, &theirs)?;
+            self.comparison
+                .advance(&self.ha.store, &self.start, self.at, &own, &theirs)
+                .await?;
             self.at += own.len() as i64;
         }
         self.at += bytes.len() as i64;
@@ -492,6 +503,9 @@ impl<'b> LogCopy<'b> {
                         tracing::error!(
                             "the record at offset {at} is damaged in the master's log too ({reason}): copied as it is"
                         );
+                        // Readers do not check a record that is still in memory.
+                        let bytes = &records[(at.get() - begin) as usize..][..size];
+                        internal::list_as_damaged(&self.ha.store, at, bytes, reason);
                         damaged = Some((at.get(), size));
                         continue;
                     }
@@ -502,6 +516,7 @@ impl<'b> LogCopy<'b> {
                         let (first, end) = (at.get(), end.get());
                         return Err(LogMismatch::Deleted { first, end }.into());
                     }
+                    Err(hole @ ReplicaError::NoRecord { .. }) => return Err(CopyError::Hole(hole)),
                     appended => appended?,
                 },
             };

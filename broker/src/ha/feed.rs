@@ -220,6 +220,7 @@ impl Replication {
             }
         };
         drop(eviction);
+        self.repair_for_slave(at).await;
         let behind = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
         let framed = frames.is_some();

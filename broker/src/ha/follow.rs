@@ -386,22 +386,11 @@ impl Follower<'_> {
 
     /// Asks a broker where its log begins and ends.
     async fn range_of(&self, clients: &str) -> Result<Range, CopyError> {
-        let answer = self
-            .ha
-            .peers
-            .runtime_info(Target::new(clients, TIMEOUT))
-            .await;
-        let table = answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
-        let number = |key: &str| table.get(key)?.parse::<i64>().ok();
-        match number("commitLogMinOffset").zip(number("commitLogMaxOffset")) {
-            // A log without any file reports -1.
-            Some((first, end)) => Ok(Range {
-                first: first.max(0),
-                end,
-            }),
-            None => Err(CopyError::NoLogRange(format!(
-                "{clients}: its answer has no offsets of its log"
-            ))),
-        }
+        let answer = self.ha.peers.log_range(Target::new(clients, TIMEOUT)).await;
+        let range = answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
+        Ok(Range {
+            first: range.start,
+            end: range.end,
+        })
     }
 }

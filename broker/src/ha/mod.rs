@@ -11,6 +11,8 @@
 //! | `master` | a slave's master: its addresses and state |
 //! | `range` | decides from which offset a slave copies, and whether both logs match |
 //! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
+//! | `comparison` | whose copy is damaged where both logs differ |
+//! | `members`, `repair` | finds a sound copy of a damaged part; repairs a running broker with it |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
 //! | `slave_access` | whether a slave may copy the log |
@@ -22,6 +24,7 @@
 //! | `report`, `promotion` | its events: from name servers, and from `mqadmin electMaster` |
 //! | `forwarding` | whether a former master passes requests on |
 
+mod comparison;
 mod copy;
 mod exchange;
 mod feed;
@@ -30,10 +33,12 @@ mod forwarding;
 mod frame;
 mod join;
 mod master;
+mod members;
 mod plain;
 pub(crate) mod port;
 mod promotion;
 mod range;
+mod repair;
 mod report;
 mod restore;
 mod role;
@@ -59,7 +64,7 @@ use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::base::{Identity, Peers, Timings, in_thread};
+use crate::base::{Identity, Mutex, Peers, Timings, in_thread};
 use crate::catalog::{Catalog, Registration};
 use crate::config::BrokerConfig;
 use crate::consume::positions::Positions;
@@ -70,7 +75,8 @@ use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
 pub(crate) use master::{Master, Places};
-pub(crate) use promotion::{CATCH_UP, members_of_set};
+pub(crate) use members::{LONGEST_COPY, Members, Search, own_bytes};
+pub(crate) use promotion::CATCH_UP;
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
 pub(crate) use transition::{Role, rival_text};
@@ -104,6 +110,8 @@ pub(crate) struct Replication {
     pub(crate) access: Option<Arc<AccessControl>>,
     /// `None` if ACL 2.0 is off.
     pub(crate) users: Option<Arc<SetUsers>>,
+    /// Why a damaged part of the log is not repaired yet.
+    pub(crate) repair_trouble: Mutex<Option<String>>,
     pub(crate) stopping: CancellationToken,
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,

@@ -44,7 +44,7 @@ pub(crate) struct Elected {
 }
 
 /// The addresses of the brokers with this name that name servers know, by `brokerId`.
-pub(crate) async fn members_of_set(
+pub(super) async fn members_of_set(
     peers: &dyn Peers,
     name_servers: Vec<String>,
     name: &str,
@@ -90,7 +90,7 @@ impl Replication {
                 handed_over: false,
             });
         }
-        self.log.journal.refuse_with_gap()?;
+        self.log.refuse_while_damaged()?;
         if let Some(reason) = self.why_no_successor() {
             return Err(Refusal::error(reason));
         }
@@ -128,6 +128,17 @@ impl Replication {
                 }
             }
             _ if force => {}
+            _ if self
+                .store
+                .log_store()
+                .epochs()
+                .is_some_and(|own| !own.intact) =>
+            {
+                return Err(Refusal::error(
+                    "a power cut or damage may have taken the end of this slave's log, and it has not caught up since. Start the \
+                     master, or elect another member; or use --force and lose those messages",
+                ));
+            }
             _ => self.refuse_if_another_has_more().await?,
         }
         let role = self.role.files.own_kind();

@@ -225,7 +225,7 @@ impl Replication {
             log_end: end.get(),
             intact: part.intact,
             electable: self.role.files.is_electable()
-                && self.log.journal.gap().is_none()
+                && self.log.refuse_while_damaged().is_ok()
                 && self.has_users_to_lead(),
             leaving: leaving || stands_back,
             in_sync,

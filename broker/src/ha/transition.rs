@@ -175,7 +175,8 @@ impl Replication {
         let _one_at_a_time = self.role.changing.lock().await;
         if let Event::Agreed(agreed) = &event {
             let epochs = self.store.log_store().epochs();
-            let is_intact = epochs.is_none_or(|own| own.intact);
+            let is_intact =
+                epochs.is_none_or(|own| own.intact) && self.log.why_unrepaired().is_none();
             self.role.machine.lock().set_intact(is_intact);
             let unsaved = self.role.machine.lock().unsaved_epoch(agreed);
             if let Some(epoch) = unsaved {
@@ -236,6 +237,9 @@ impl Replication {
             Action::TellPredecessor { epoch } => self.tell_predecessor(epoch).await,
             Action::CountOn { version, slaves } => self.slaves.agreed(version, slaves),
             Action::BeginEpoch(beginning) => {
+                if let Some(reason) = self.log.why_unrepaired() {
+                    return Err(Refusal::error(reason));
+                }
                 let store = self.store.clone();
                 blocking(move || store.log_store().begin_epoch(beginning)).await?;
             }

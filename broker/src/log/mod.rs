@@ -9,6 +9,7 @@
 //! | `durable` | when a change may be answered |
 //! | `catch_up` | whether the tables have caught up with the cluster's catalog |
 //! | `copies` | appends copies of waiting messages |
+//! | `damage` | what is refused while a damaged part waits for a copy |
 //! | `keeper` | the work on the journal that no request asks for |
 //! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
@@ -17,6 +18,7 @@
 mod catch_up;
 mod complete;
 mod copies;
+pub(crate) mod damage;
 mod durable;
 mod expiry_clock;
 mod export;

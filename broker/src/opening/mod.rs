@@ -1,27 +1,32 @@
-//! Opens the store and builds the tables. If the journal has gaps, the first of these that applies is done:
+//! Opens the store and builds the tables. If the journal has gaps (`gaps`), or the log of a member of a set has any other damage
+//! (`unrepaired`), the first of these that applies is done:
 //!
-//! 1. The damaged records are copied from another member of the set (`members`).
-//! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left.
-//! 3. A broker that may become a slave starts, and waits for its master's tables.
+//! 1. The damaged records are copied from another member of the set.
+//! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left. So it does if they are only
+//!    messages, and no member has them.
+//! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. The start is refused.
 
-mod members;
+mod gaps;
 mod repair;
 mod unlisted;
+mod unrepaired;
 
 use std::sync::Arc;
 
-use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError, internal};
+use minimq_store::internal::{self, Patch};
+use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError};
+use tokio::runtime::Handle;
 
 use crate::base::{Environment, Peers, StartError};
 use crate::config::BrokerConfig;
 use crate::filter::registered::{RegisteredFilters, StoredBefore};
+use crate::ha::{Members, RoleFiles};
+use crate::log::damage::waits_for_copy;
 use crate::log::exports::Exports;
 use crate::log::journal::{Cause, Gap, Journal, StoreLog};
 use crate::log::{complete_from_exports, take_files};
 use crate::state::Tables;
-
-use members::Members;
 
 #[cfg(test)]
 pub(crate) use repair::repair_in;
@@ -55,6 +60,16 @@ impl Opener<'_> {
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
         let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
+        // The refusal for a gap says more, so it comes first.
+        if let Some(part) = internal::unrepaired(&opened.store).first()
+            && (gaps.is_empty() || journal.log().are_accepted(&gaps))
+        {
+            if !may_follow {
+                opened.close()?;
+                return Err(StartError::Setting(waits_for_copy(&part)));
+            }
+            tracing::error!("{}", waits_for_copy(&part));
+        }
         if gaps.is_empty() {
             take_files(journal, keys, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
@@ -72,29 +87,45 @@ impl Opener<'_> {
             opened.close()?;
             return Err(refusal);
         }
+        if opened.store.log_store().epochs().is_some() {
+            internal::unreadable(&opened.store).let_readers_wait();
+        }
         Ok(opened)
     }
 
-    /// Opens the store, and closes the gaps that it can.
+    /// Opens the store, and repairs what it can.
     fn open_mended(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
         opened.accept_loss_by_power_cut()?;
+        opened = self.copy_unrepaired(opened)?;
         let mut tried = Vec::new();
         for _ in 0..MOST_ROUNDS {
             let gaps = opened.journal.gaps();
             if gaps.is_empty() || gaps == tried {
                 break;
             }
-            let patches = Members::find(self.keys, self.peers).patches(&opened, &gaps);
+            let patches = gaps::patches(&opened, &mut self.members(&opened.store), &gaps);
             if patches.is_empty() {
                 break;
             }
-            opened.close()?;
-            internal::mend(&self.store_config, &*self.environment.disk, &patches)?;
-            opened = self.open_once()?;
+            opened = self.reopen_with(opened, &patches)?;
             tried = gaps;
         }
+        self.leave_end_to_replication(&opened)?;
         Ok(opened)
+    }
+
+    fn members<'s>(&'s self, store: &'s Store) -> Members<'s> {
+        let role_files = RoleFiles::open(self.keys).ok();
+        let last_master = role_files.and_then(|files| files.last_master());
+        let members = Members::find(self.keys, self.peers, store, None, last_master);
+        Handle::current().block_on(members)
+    }
+
+    fn reopen_with(&mut self, opened: Opened, patches: &[Patch]) -> Result<Opened, StartError> {
+        opened.close()?;
+        internal::mend(&self.store_config, &self.environment.disk, patches)?;
+        self.open_once()
     }
 
     fn open_store(&mut self) -> Result<Store, StoreError> {

@@ -65,6 +65,12 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
+        let unrepaired = internal::unrepaired(&opened.store);
+        for part in unrepaired.parts() {
+            if gaps.iter().any(|gap| part.contains(&gap.at)) {
+                unrepaired.remove(&part)?;
+            }
+        }
         Ok(lines)
     };
     opened.close()?;

@@ -1,11 +1,9 @@
 //! What goes wrong, and how it ends.
 
 use minimq_archive::Condition;
-use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_store::io::Disk;
 
-use crate::log::journal::is_journal_record;
-
+use super::damage::Victim;
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
 use super::scenario::Roles;
@@ -72,7 +70,8 @@ impl Set {
             .count();
         let is_intact = |host: &Host| {
             host.is_up()
-                && host.broker().log.journal.gap().is_none()
+                && host.damaged_message.is_none()
+                && host.broker().log.refuse_while_damaged().is_ok()
                 && host
                     .broker()
                     .store
@@ -195,20 +194,37 @@ fn damage_record(set: &mut Set) {
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
     let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
-    let mut bodies = Vec::new();
-    let mut at = 0;
-    while let Verdict::Whole(record) = check(&bytes[at..], VerifyBody::Crc) {
-        if is_journal_record(&record) {
-            bodies.push(record.body().as_ptr().addr() - bytes.as_ptr().addr());
-        }
-        at += record.size();
-    }
-    let last = bodies.last().filter(|_| set.rng.bool());
-    if let Some(&body) = last.or(set.rng.choice(&bodies)) {
-        host.damage_log(base + body as u64 + 1);
+    let mut victims = Victim::all_in(&bytes, base);
+    victims.retain(|victim| victim.is_of_journal);
+    let last = victims.last().filter(|_| set.rng.bool());
+    if let Some(victim) = last.or(set.rng.choice(&victims)) {
+        host.damage_log(victim.body);
         set.note(format!(
             "{id} is killed, and its log is damaged at {}",
-            base + body as u64
+            victim.at
+        ));
+    }
+}
+
+/// The same for a confirmed message in any file. The next start finds it only in the last files.
+pub(super) fn damage_message(set: &mut Set) {
+    let Some(id) = set.victim_with_two_copies() else {
+        return;
+    };
+    let host = &mut set.hosts[id];
+    let Some((path, base, _)) = set.rng.choice(host.broker().store.log().file_list()) else {
+        return;
+    };
+    host.kill();
+    let mut victims = Victim::all_in(&host.disk.content(&path).unwrap(), base.get() as u64);
+    victims.retain(|victim| !victim.is_of_journal && victim.at < set.audit.position());
+    let last = victims.last().filter(|_| set.rng.bool());
+    if let Some(&victim) = last.or(set.rng.choice(&victims)) {
+        host.damage_log(victim.body);
+        host.damaged_message = Some(victim);
+        set.note(format!(
+            "{id} is killed, and its message at {} is damaged",
+            victim.at
         ));
     }
 }

@@ -28,6 +28,7 @@ use crate::services::Broker;
 
 use super::actors::SimulatedProducers;
 use super::archive::ArchiveAudit;
+use super::damage::Victim;
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
@@ -72,6 +73,8 @@ pub(super) struct Host {
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
     pub(super) has_small_disk: bool,
+    /// A message that its disk has damaged, until it can be read again.
+    pub(super) damaged_message: Option<Victim>,
     clock: Clock,
     pub(super) time: ManualTime,
     /// How far its clock is ahead.
@@ -112,6 +115,7 @@ impl Host {
             scenario,
             archive,
             has_small_disk: false,
+            damaged_message: None,
             folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
             clock,
@@ -343,6 +347,9 @@ impl Host {
                 let _ = internal::do_background_work(&broker.store, false);
             }
         });
+        let expired_below = self.model.get().expiry.log_offset;
+        self.damaged_message
+            .take_if(|victim| victim.is_settled_at(broker, expired_below));
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
             self.model

@@ -8,7 +8,7 @@
 //! | `world`, `set`, `host` | the course of a run, one broker set, and one broker with its own clock, disk and runtime |
 //! | `network`, `catalog_server`, `filter_server` | what brokers and clients reach |
 //! | `actors`, `client` | the work, and the connections over which it is done |
-//! | `faults` | what goes wrong |
+//! | `faults`, `damage` | what goes wrong, and the records that a disk damages |
 //! | `model` | what is right, by what the actors did and were answered |
 //! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
 //! | `cluster` | another course of a run, for two sets with one catalog |
@@ -24,6 +24,7 @@ mod audit;
 mod catalog_server;
 mod client;
 mod cluster;
+mod damage;
 mod faults;
 mod filter_server;
 mod floors;
@@ -134,6 +135,11 @@ fn run_seeds(course: Course) {
 #[test]
 fn whole_brokers_lose_nothing_under_any_work_and_faults() {
     run_seeds(World::run);
+}
+
+#[test]
+fn whole_sets_repair_the_messages_that_their_disks_damage() {
+    run_seeds(World::run_with_damage);
 }
 
 #[test]

@@ -384,6 +384,13 @@ impl Peers for SimulatedPeers {
         })
     }
 
+    fn elected_members(&self, _: Target<'_>, _: &str) -> Call<Vec<String>> {
+        self.ask_name_servers(|network| {
+            let members = network.elected_set().members.into_values();
+            members.map(|member| member.addr).collect()
+        })
+    }
+
     fn sets_with_topic(&self, _: Target<'_>, _: &str) -> Call<Vec<String>> {
         self.ask_name_servers(|network| {
             network
@@ -454,6 +461,11 @@ impl Peers for SimulatedPeers {
             .unwrap()
             .add_feed(feed.boxed());
         Box::pin(std::future::ready(Ok(link(near))))
+    }
+
+    fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
+        let broker = self.broker_at(broker.address).ok_or_else(no_answer);
+        at_once(broker.map(|broker| broker.store.log().min_offset().get().max(0)..broker.log.end()))
     }
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {

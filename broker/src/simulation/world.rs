@@ -11,6 +11,7 @@ use crate::base::time::{SIMULATED, boot_time};
 use super::actors::{self, Actor};
 use super::catalog_server::publish_empty;
 use super::client::Client;
+use super::faults::Fault;
 use super::host::paused_runtime;
 use super::network::{self, Network};
 use super::scenario::{Access, Roles, Scenario};
@@ -54,6 +55,27 @@ impl World {
 
     pub(super) fn run(mut self) {
         let scenarios = Scenario::choose_all(&mut self.rng);
+        self.work_among_faults(scenarios, &[]);
+        let with_archive = self.sets.iter().position(|set| set.scenario.uses_archive);
+        let set = with_archive.unwrap_or(0);
+        ageing::run(&mut self, set);
+        self.complete(set, actors::log_in_all);
+        self.sets[set].check_snapshot();
+    }
+
+    /// Another course, for one elected set whose disks often damage a message.
+    pub(super) fn run_with_damage(mut self) {
+        let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
+            .find(|all| matches!(all[..], [only] if only.roles == Roles::Elected));
+        self.work_among_faults(scenarios.unwrap(), &[faults::damage_message as Fault; 6]);
+        self.repeat(0, |world| {
+            let mut hosts = world.sets[0].hosts.iter();
+            let victim = hosts.find_map(|host| host.damaged_message)?;
+            Some(format!("{victim:?} is never repaired"))
+        });
+    }
+
+    fn work_among_faults(&mut self, scenarios: Vec<Scenario>, further_faults: &[Fault]) {
         note(format_args!("{scenarios:?}"));
         if scenarios.iter().any(|scenario| scenario.has_catalog) {
             self.runtime.block_on(publish_empty(&self.network));
@@ -66,7 +88,8 @@ impl World {
         self.finish_set_up(0);
         self.tick = BUSY_TICK;
         let actors = actors::choose(&mut self.rng);
-        let faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
+        let mut faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
+        faults.extend(further_faults);
         let joins_at = self.rng.u32(..BUSY_TICKS / 2);
         for tick in 0..BUSY_TICKS {
             let set = if tick < joins_at {
@@ -86,11 +109,6 @@ impl World {
         for set in (0..self.sets.len()).rev() {
             self.finish(set);
         }
-        let with_archive = self.sets.iter().position(|set| set.scenario.uses_archive);
-        let set = with_archive.unwrap_or(0);
-        ageing::run(&mut self, set);
-        self.complete(set, actors::log_in_all);
-        self.sets[set].check_snapshot();
     }
 
     pub(super) fn add_set(&mut self, scenario: Scenario) {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use minimq_protocol::message::{Damage, Verdict, VerifyBody, check};
+use minimq_protocol::message::{Damage, RecordRef, Verdict, VerifyBody, check};
 use parking_lot::RwLock;
 
 use crate::error::StoreError;
@@ -79,6 +79,12 @@ pub struct DamagedRange {
     pub reason: String,
 }
 
+impl DamagedRange {
+    pub(crate) fn place(&self) -> Range<i64> {
+        self.from.get()..self.to.get()
+    }
+}
+
 /// Data in the head of a damaged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRecord {
@@ -88,6 +94,16 @@ pub struct DamagedRecord {
     pub queue_id: i32,
     /// Its number in the queue.
     pub queue_offset: QueueOffset,
+}
+
+impl DamagedRecord {
+    pub(crate) fn of(record: &RecordRef<'_>) -> Self {
+        Self {
+            topic: record.topic().to_owned(),
+            queue_id: record.queue_id(),
+            queue_offset: QueueOffset(record.queue_offset()),
+        }
+    }
 }
 
 /// All damaged parts, sorted by offset.
@@ -147,10 +163,41 @@ impl DamageList {
         self.ranges.read().clone()
     }
 
-    /// Takes the parts within a range off the list.
+    /// Adds a part, unless it begins in a listed one. The file does not get it, so that readers try it again after a restart.
+    pub(crate) fn add(&self, mut part: DamagedRange) {
+        if self.contains(part.from) {
+            return;
+        }
+        let mut ranges = self.ranges.write();
+        let index = ranges.partition_point(|range| range.from < part.from);
+        if let Some(next) = ranges.get(index) {
+            part.to = part.to.min(next.from);
+        }
+        ranges.insert(index, part);
+        self.any.store(true, Ordering::Release);
+    }
+
+    /// Takes a range off the list. What a part has before and after it stays.
     pub(crate) fn remove(&self, disk: &dyn Disk, mended: &Range<i64>) -> Result<(), StoreError> {
         let mut ranges = self.ranges.write();
-        ranges.retain(|range| range.from.get() < mended.start || range.to.get() > mended.end);
+        let (start, end) = (PhysicalOffset(mended.start), PhysicalOffset(mended.end));
+        let around = |range: &DamagedRange| {
+            let before = DamagedRange {
+                to: range.to.min(start),
+                ..range.clone()
+            };
+            let after = DamagedRange {
+                from: range.from.max(end),
+                record: range.record.clone().filter(|_| range.from >= end),
+                ..range.clone()
+            };
+            [before, after]
+        };
+        *ranges = ranges
+            .iter()
+            .flat_map(around)
+            .filter(|range| range.from < range.to)
+            .collect();
         let text: String = ranges.iter().map(line).collect();
         replace_file(disk, &self.path, text.as_bytes())
     }

@@ -10,13 +10,20 @@ pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, n
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};
 pub use crate::read::sparse::sparse_records;
+pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
+pub use crate::repair::unreadable::{
+    Unreadable, check_log, give_up_unreadable, list_as_damaged, repair_unreadable, unreadable_parts,
+};
+pub use crate::repair::unrepaired::Unrepaired;
 pub use crate::retention::cleaner::FileAges;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;
 
+use bytes::Bytes;
+
 use crate::append::Notify;
-use crate::{AppendMessage, AppendOutcome, Appended, Author, Store, StoreError};
+use crate::{AppendMessage, AppendOutcome, Appended, Author, PhysicalOffset, Store, StoreError};
 
 /// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
 pub fn append_untold_as(
@@ -29,6 +36,29 @@ pub fn append_untold_as(
         .log_store()
         .appender()
         .append(author, messages, outcomes, Notify::ByCaller)
+}
+
+/// The damage that a start has found, and that waits for a copy.
+#[must_use]
+pub fn unrepaired(store: &Store) -> &Unrepaired {
+    &store.log_store().unrepaired
+}
+
+/// The damage that readers have found.
+#[must_use]
+pub fn unreadable(store: &Store) -> &Unreadable {
+    &store.reader().unreadable
+}
+
+/// As [`crate::read::Reader::records`], for a caller that cannot wait for the repair of a damaged record.
+///
+/// # Errors
+/// When the disk fails.
+pub fn sound_records(
+    store: &Store,
+    places: &[(PhysicalOffset, usize)],
+) -> Result<Vec<Option<Bytes>>, StoreError> {
+    store.reader().sound_records(places)
 }
 
 /// For how many more bytes of the log the disk had room when it was last looked at.

@@ -16,6 +16,7 @@
 //! | `gate` | whether messages are accepted |
 //! | `damage` | damaged parts of the log, which are never served |
 //! | `mend` | writes sound bytes over a damaged part |
+//! | `repair` | damage that waits for a copy from another member of the broker set |
 //! | `numbering` | the next offsets of queues, for the journal |
 //! | `epochs` | the replication state of a store |
 //! | `config` | all limits and paths, with their RocketMQ keys |
@@ -96,6 +97,7 @@ mod recent_records;
 pub mod recovery;
 #[doc(hidden)]
 pub mod region;
+mod repair;
 #[doc(hidden)]
 pub mod retention;
 #[doc(hidden)]

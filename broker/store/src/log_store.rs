@@ -34,6 +34,7 @@ use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
+use crate::repair::unrepaired::Unrepaired;
 
 pub(crate) use open::{lock, mark_running};
 
@@ -49,6 +50,7 @@ pub struct LogStore {
     gate: Arc<Gate>,
     checkpoint: Arc<Checkpoint>,
     damage: Arc<DamageList>,
+    pub(crate) unrepaired: Unrepaired,
     epochs: Epochs,
     counters: Arc<Counters>,
     report: RecoveryReport,

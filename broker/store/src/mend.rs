@@ -1,6 +1,7 @@
 //! What a start has found out about damage in the journal, and writing sound bytes over a damaged part of the log.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -8,10 +9,12 @@ use minimq_protocol::name::JOURNAL_TOPIC;
 
 use crate::checkpoint::Checkpoint;
 use crate::commit_log::LogRead;
-use crate::commit_log::folders::LogFolders;
+use crate::commit_log::file::LogFile;
+use crate::commit_log::folders::{self, LogFolders};
 use crate::config::StoreConfig;
 use crate::damage::{DamageList, DamagedRange, has_unwritten_parts};
 use crate::error::StoreError;
+use crate::index::Index;
 use crate::io::Disk;
 use crate::log_store::{lock, mark_running};
 use crate::offset::PhysicalOffset;
@@ -75,7 +78,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()
-        .map(|range| range.from.get()..range.to.get())
+        .map(DamagedRange::place)
         .filter(|place| is_last(place) && names_journal(store, place));
     once_on_disk
         .chain(before.unreadable.clone())
@@ -104,7 +107,7 @@ fn read(store: &Store, place: &Range<i64>) -> Option<Bytes> {
 
 fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
     let record = range.record.as_ref()?;
-    (record.topic == JOURNAL_TOPIC).then(|| range.from.get()..range.to.get())
+    (record.topic == JOURNAL_TOPIC).then(|| range.place())
 }
 
 /// Whether a damaged part of the log had not been flushed at a crash, and has the zeros of sectors that were never written.
@@ -124,9 +127,7 @@ pub fn is_torn_by_power_cut(store: &Store, place: &Range<i64>) -> bool {
 pub fn cut_at_first_hole(store: &Store) -> Result<Option<PhysicalOffset>, StoreError> {
     let log_store = store.log_store();
     let mut damaged = log_store.damage().ranges().into_iter();
-    let Some(hole) =
-        damaged.find(|range| is_torn_by_power_cut(store, &(range.from.get()..range.to.get())))
-    else {
+    let Some(hole) = damaged.find(|range| is_torn_by_power_cut(store, &range.place())) else {
         return Ok(None);
     };
     if let Err(error) = log_store.cut(hole.from) {
@@ -157,33 +158,65 @@ pub struct Patch {
     pub bytes: Bytes,
 }
 
-/// Writes records into the log of a closed store. The next start reads the log again from there, as after a crash.
-///
-/// # Errors
-/// When the store is open, or the disk fails.
-pub fn mend(config: &StoreConfig, disk: &dyn Disk, patches: &[Patch]) -> Result<(), StoreError> {
-    let config = &with_sizes_of_files(config, disk)?;
-    let root = &config.store_path_root_dir;
-    let _lock = lock(disk, root)?;
-    let size = config.mapped_file_size_commit_log as i64;
-    let files = LogFolders::of(config).load(disk, size, &mut Vec::new())?;
-    let damage = DamageList::load(disk, root)?;
-    mark_running(disk, root)?;
-    for Patch { at, bytes } in patches {
-        let place = *at..at + bytes.len() as i64;
-        Checkpoint::load(disk, root)?.forget_entries(disk, root, place.start)?;
-        damage.remove(disk, &place)?;
-        for file in &files {
-            let (from, to) = (place.start.max(file.base), place.end.min(file.end()));
+impl Patch {
+    /// The part of the log that it replaces.
+    #[must_use]
+    pub fn place(&self) -> Range<i64> {
+        self.at..self.at + self.bytes.len() as i64
+    }
+
+    /// Writes to each of these files what belongs there, and syncs it.
+    pub(crate) fn write_to(&self, files: &[Arc<LogFile>]) -> Result<(), StoreError> {
+        for file in files {
+            let (from, to) = (self.at.max(file.base), self.place().end.min(file.end()));
             if from >= to {
                 continue;
             }
-            let piece = &bytes[(from - at) as usize..(to - at) as usize];
+            let piece = &self.bytes[(from - self.at) as usize..(to - self.at) as usize];
             file.file
                 .write_all_at(piece, file.within(from))
                 .and_then(|()| file.file.sync_data())
                 .map_err(|error| StoreError::io(&file.path, "write", error))?;
         }
+        Ok(())
+    }
+}
+
+/// Writes records into the log of a closed store. The next start reads the log again from there, as after a crash.
+///
+/// # Errors
+/// When the store is open, or the disk fails.
+pub fn mend(
+    config: &StoreConfig,
+    shared_disk: &Arc<dyn Disk>,
+    patches: &[Patch],
+) -> Result<(), StoreError> {
+    let disk = &**shared_disk;
+    let config = &with_sizes_of_files(config, disk)?;
+    let root = &config.store_path_root_dir;
+    let _lock = lock(disk, root)?;
+    let size = config.mapped_file_size_commit_log as i64;
+    let log_folders = LogFolders::of(config);
+    let mut files = log_folders.load(disk, size, &mut Vec::new())?;
+    let damage = DamageList::load(disk, root)?;
+    mark_running(disk, root)?;
+    let index = Index::new(config, Arc::clone(shared_disk));
+    index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;
+    for patch in patches {
+        let place = patch.place();
+        // Index and queues may have been built without these records.
+        index.truncate(place.start)?;
+        Checkpoint::load(disk, root)?.forget_entries(disk, root, place.start)?;
+        // A file may be lost, or recovery may have deleted it with the end of the log.
+        for base in (place.start - place.start % size..place.end).step_by(size as usize) {
+            if files.iter().all(|file| file.base != base)
+                && let Some(path) = log_folders.for_new(disk, base, size)
+            {
+                files.push(Arc::new(folders::create(disk, &path, base, size)?));
+            }
+        }
+        patch.write_to(&files)?;
+        damage.remove(disk, &place)?;
     }
     Ok(())
 }

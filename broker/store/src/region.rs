@@ -12,6 +12,9 @@
 //! way. There a region is a private copy of its file, and its writer also writes to the file with system calls before
 //! it publishes ([`RegionWriter::save`]).
 //!
+//! The one exception is the repair of a damaged record, which no new reader gets from a region any more. It writes the
+//! bytes that were published, after the disk has lost them.
+//!
 //! Not here: which file is mapped when (`commit_log`), and what is written (`append`).
 #![allow(unsafe_code)]
 

@@ -964,6 +964,7 @@ fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
         at: hole as i64,
         bytes: whole[hole..].to_vec().into(),
     };
-    internal::mend(&config, &disk, &[patch]).unwrap();
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    internal::mend(&config, &shared, &[patch]).unwrap();
     assert_eq!(bodies(&open(&disk), "New", 0), ["in the hole"]);
 }

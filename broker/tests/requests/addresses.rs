@@ -13,13 +13,13 @@ use minimq_testkit::{Keys, name_server, ports};
 use super::copies::SLAVE;
 use super::support::{Harness, TIMEOUT};
 
-async fn configure(broker: &Harness, text: &str) -> Command {
+pub(super) async fn configure(broker: &Harness, text: &str) -> Command {
     broker
         .call(Command::request(request::UPDATE_BROKER_CONFIG).with_body(text.to_owned()))
         .await
 }
 
-async fn trouble(broker: &Harness) -> Option<String> {
+pub(super) async fn trouble(broker: &Harness) -> Option<String> {
     broker.figures().await.remove(TROUBLE)
 }
 

@@ -354,7 +354,9 @@ async fn a_slave_saves_messages_that_its_master_lost_and_follows_it() {
     master.send("T", &[], "only the slave will have it").await;
     has_all(&slave, &master).await;
     // The master loses its last message, and stores others at its offset.
-    let master = master.cut_at(common, &[&name_server]).await;
+    let master = master
+        .cut_at(common, &["skipDamagedRecords=true", &name_server])
+        .await;
     let before = bytes(&slave);
     for _ in 0..3 {
         master.send("T", &[], "only the master has it").await;

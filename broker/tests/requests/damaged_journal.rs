@@ -9,6 +9,7 @@ use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 
 use super::copies::{FILES, NameServer, SLAVE, end, has_all};
+use super::damaged_messages::until_restarted;
 use super::journal::newest;
 use super::promotion::{elect, texts};
 use super::support::Harness;
@@ -116,6 +117,7 @@ async fn a_slave_without_a_sound_peer_serves_nothing_and_cannot_be_promoted_unti
     );
 
     let master = Harness::start_in(store_of_master, &[FILES, &name_server]).await;
+    let slave = until_restarted(slave).await;
     until_async("the master's tables", async || {
         slave.pull("T", 0, ("TAG", "*")).await.code == 0
     })

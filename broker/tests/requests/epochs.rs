@@ -43,7 +43,9 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
     let lost = end(&master) - common;
     assert!(lost > 3 * 65_536, "{lost}");
 
-    let master = master.cut_at(common, &[FILES, &name_server]).await;
+    let master = master
+        .cut_at(common, &[FILES, "skipDamagedRecords=true", &name_server])
+        .await;
     for _ in 0..2 {
         master.send("T", &[], "only the master has it").await;
     }
@@ -65,13 +67,17 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
     const FILE_SIZE: i64 = 65_536;
     let (_server, name_server) = NameServer::default().start();
     let master = Harness::start(&[FILES, &name_server]).await;
-    let mut slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    // Otherwise its start would find and repair a damaged body.
+    let unchecked = "checkCRCOnRecover=false";
+    let mut slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, unchecked, &name_server]).await;
     while end(&master) < FILE_SIZE + 10_000 {
         master.send("T", &[], &"x".repeat(9_000)).await;
     }
     has_all(&slave, &master).await;
     let second_file = format!("store/commitlog/{FILE_SIZE:020}");
-    for is_own_first_file in [false, true] {
+    // No checksum covers the flag in the head of a record.
+    let (in_body, in_flag) = (1_000, 19);
+    for (is_own_first_file, byte) in [(false, in_body), (true, in_flag)] {
         let deleting = if is_own_first_file { &slave } else { &master };
         deleting
             .broker
@@ -81,9 +87,10 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
             .unwrap()
             .unwrap();
         let path = slave.folder.path().join(&second_file);
+        let sound = std::fs::read(&path).unwrap()[byte];
         let damage = |_: &std::path::Path| {
             let mut bytes = std::fs::read(&path).unwrap();
-            bytes[1_000] ^= 1;
+            bytes[byte] ^= 1;
             std::fs::write(&path, bytes).unwrap();
         };
         slave = slave.restart_after(damage).await;
@@ -92,7 +99,7 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
         assert!(!slave.broker.store.log_store().epochs().unwrap().intact);
         slave = slave.restart().await;
         until_async("the copy", async || end(&slave) == end(&master)).await;
-        assert_eq!(std::fs::read(&path).unwrap()[1_000], b'x');
+        assert_eq!(std::fs::read(&path).unwrap()[byte], sound);
     }
     slave.stop().await;
     master.stop().await;

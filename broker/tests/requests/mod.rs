@@ -11,6 +11,7 @@ mod catching_up;
 mod copies;
 mod costs;
 mod damaged_journal;
+mod damaged_messages;
 mod dead_letters;
 mod deadlines;
 mod dedup;

@@ -30,7 +30,7 @@ async fn query_in(broker: &Harness, topic: &str, key: &str, max_num: i32) -> Com
         .await
 }
 
-async fn found(broker: &Harness, key: &str) -> Vec<String> {
+pub(super) async fn found(broker: &Harness, key: &str) -> Vec<String> {
     bodies(query(broker, key, 32).await)
 }
 

@@ -75,8 +75,10 @@ pub(crate) fn new_client() -> (Client, Arc<Received>) {
 
 fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
+    let mut entries = Vec::from_iter(std::fs::read_dir(from).unwrap().map(Result::unwrap));
+    // A log that is shorter than the checkpoint and the queues say would count as damaged.
+    entries.sort_by_key(|entry| entry.file_name() == "commitlog");
+    for entry in entries {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             copy_folder(&entry.path(), &target);

@@ -469,8 +469,8 @@ async fn own_figures(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
                     text::count(damaged.records.len(), "part"),
                     place.addr
                 ),
-                "they are never served: their messages are lost at this broker",
-                "`mqadmin damagedRecords` shows them; a slave may still have the messages",
+                "this broker does not deliver their messages",
+                "`mqadmin damagedRecords` shows them. Unless the broker still waits for a copy, look for the messages at another member or in a backup",
             ));
         }
         for (group, members) in mixed.map(|mixed| mixed.groups).unwrap_or_default() {

@@ -136,7 +136,7 @@ impl Plan {
             may_block(|| pulls.log.journal.catch_up())?;
             pulls.journal_applied.store(length, Ordering::SeqCst);
         }
-        pulls.log.journal.refuse_with_gap()?;
+        pulls.log.refuse_while_damaged()?;
         let verdicts = pulls
             .filters
             .apply(self.consumer(), &messages, self.max_count, deadline)

@@ -203,16 +203,6 @@ impl<L: JournalLog> Journal<L> {
         self.gap.subscribe()
     }
 
-    /// Refuses what needs the right tables: serving a consumer, or becoming master.
-    pub(crate) fn refuse_with_gap(&self) -> Result<(), Refusal> {
-        self.gap().map_or(Ok(()), |gap| {
-            Err(Refusal::unavailable(
-                RefusalKind::StoreFailed,
-                gap.trouble(),
-            ))
-        })
-    }
-
     /// How many offsets fit into a change.
     fn most_queues(&self) -> usize {
         (self.log.longest_body() / OFFSET_LEN).max(1)

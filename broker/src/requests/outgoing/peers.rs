@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 use minimq_common::config::Config;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    BrokerData, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper, DataVersion, DeployedFilters,
-    FilterAttachment, KvTable, TopicRouteData,
+    BrokerData, BrokerReplicasInfo, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper, DataVersion,
+    DeployedFilters, FilterAttachment, KvTable, TopicRouteData,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -221,6 +221,22 @@ impl Peers for RemotePeers {
         )
     }
 
+    fn elected_members(&self, server: Target<'_>, set: &str) -> Call<Vec<String>> {
+        let names = minimq_protocol::json::encode(&vec![set.to_owned()], BrokerReplicasInfo::WIRE);
+        let request = Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA).with_body(names);
+        self.call(server, request, |answer| {
+            let sets = BrokerReplicasInfo::from_json(&answer.body)
+                .map_err(|error| refused(&answer, error))?;
+            let set = sets.replicas_info_table.into_values().next();
+            let set = set.ok_or_else(|| refused(&answer, "it does not know the set"))?;
+            let members = set
+                .in_sync_replicas
+                .into_iter()
+                .chain(set.not_in_sync_replicas);
+            Ok(members.map(|member| member.broker_address).collect())
+        })
+    }
+
     fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>> {
         let header = GetRouteInfoRequest {
             topic,
@@ -358,6 +374,23 @@ impl Peers for RemotePeers {
             let stream = TcpStream::connect(&address).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(client.secure(&address, stream).await?) as LogStream)
+        })
+    }
+
+    fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
+        let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
+        self.call(broker, request, |answer| {
+            let figures =
+                KvTable::from_json(&answer.body).map_err(|error| refused(&answer, error))?;
+            let offset = |key: &str| {
+                let offset = figures
+                    .table
+                    .get(key)
+                    .and_then(|text| text.parse::<i64>().ok());
+                offset.ok_or_else(|| refused(&answer, "its answer has no offsets of its log"))
+            };
+            // A log without any file begins at -1.
+            Ok(offset("commitLogMinOffset")?.max(0)..offset("commitLogMaxOffset")?)
         })
     }
 

@@ -15,11 +15,12 @@ use minimq_protocol::{name, perm};
 use tokio::task::JoinError;
 use tokio::time::Instant;
 
-use crate::base::{PeerError, Peers, Refusal, Target, TopicReader, in_thread, name_servers_of};
+use crate::base::{
+    MASTER_ID, PeerError, Peers, Refusal, Target, TopicReader, in_thread, name_servers_of,
+};
 use crate::consume::positions::KnownReaders;
 use crate::services::Broker;
 
-const MASTER_ID: i64 = 0;
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed round doubles from this up to [`PERIOD`].

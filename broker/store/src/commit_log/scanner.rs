@@ -123,6 +123,14 @@ impl LogScanner {
         }
     }
 
+    /// As [`LogScanner::over`], but checks the bodies too.
+    pub(crate) fn checking(log: Arc<CommitLog>, at: i64) -> Self {
+        Self {
+            verify: VerifyBody::Crc,
+            ..Self::over(log, at)
+        }
+    }
+
     /// Reads the files of a log that is not open yet.
     pub(crate) fn over_files(files: Arc<Vec<Arc<LogFile>>>, at: i64, verify: VerifyBody) -> Self {
         Self {

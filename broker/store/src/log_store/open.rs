@@ -29,6 +29,7 @@ use crate::offset::PhysicalOffset;
 use crate::recovery::scan::{Scan, Scanned, unacknowledged_from};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
+use crate::repair::unrepaired::{Findings, Unrepaired};
 
 /// The last file of the log, if it has room for messages.
 type WrittenFile = (Arc<LogFile>, RegionWriter);
@@ -39,6 +40,7 @@ struct Recovered {
     files: Vec<Arc<LogFile>>,
     current: Option<WrittenFile>,
     damage: DamageList,
+    unrepaired: Unrepaired,
     epochs: Epochs,
     /// As it was before this start.
     checkpoint: CheckpointContent,
@@ -110,8 +112,9 @@ fn recover(
         derived.will_cut(at);
     }
     derived.load(clean, &checkpoint)?;
+    let queues_end = derived.largest_end().get();
     if cut_at.is_none() {
-        refuse_missing_log(config, &files, derived.largest_end().get())?;
+        refuse_missing_log(config, &files, queues_end)?;
     }
     let entered = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let shown = derived.largest_end().max(entered);
@@ -129,6 +132,7 @@ fn recover(
         files: Arc::clone(&files),
         checkpoint,
         clean,
+        is_intact_replica: epochs.content().is_some_and(|content| content.intact),
         delay_levels,
         known_damage: damage.ranges(),
         end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
@@ -137,6 +141,20 @@ fn recover(
     };
     let mut scanned = scan_log(&scan, derived, progress)?;
     scanned.report.extended = extended;
+
+    let unrepaired = Unrepaired::load(shared_disk, root)?;
+    let findings = Findings {
+        scan: &scan,
+        scanned: &scanned,
+        earlier: unrepaired.parts(),
+        queues_end,
+    };
+    let has_replicas = epochs.content().is_some_and(|own| !own.epochs.is_empty());
+    unrepaired.set(if has_replicas && !files.is_empty() {
+        findings.parts()?
+    } else {
+        Vec::new()
+    })?;
 
     let end = scanned.report.end.get();
     if let Some(stranded_end) = scanned.stranded_end {
@@ -157,6 +175,7 @@ fn recover(
         files,
         current,
         damage,
+        unrepaired,
         epochs,
         checkpoint,
         shown,
@@ -214,6 +233,7 @@ fn start(
         files,
         current,
         damage,
+        unrepaired,
         epochs,
         checkpoint: before,
         shown,
@@ -288,6 +308,7 @@ fn start(
         gate,
         checkpoint,
         damage: Arc::new(damage),
+        unrepaired,
         epochs,
         counters,
         report: scanned.report,

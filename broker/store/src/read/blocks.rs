@@ -49,7 +49,7 @@ impl Span {
     }
 }
 
-/// The blocks that were read last. What the log has at an offset never changes while the store is open.
+/// The blocks that were read last. While the store is open, only a repair changes what the log has at an offset.
 #[derive(Debug)]
 pub(super) struct RecentBlocks {
     /// A block replaces the one that is [`KEPT`] blocks before it.
@@ -89,11 +89,15 @@ impl RecentBlocks {
     pub(super) fn rest(&self) -> bool {
         let is_idle = !self.used.swap(false, Ordering::Relaxed);
         if is_idle {
-            for place in &self.places {
-                *place.lock() = Span::default();
-            }
+            self.clear();
         }
         is_idle
+    }
+
+    pub(super) fn clear(&self) {
+        for place in &self.places {
+            *place.lock() = Span::default();
+        }
     }
 }
 

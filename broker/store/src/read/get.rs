@@ -115,7 +115,8 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
-    /// unchanged, but the filter may have been called. When the disk or the archive fails.
+    /// unchanged, but the filter may have been called. When the disk or the archive fails, or the first record is
+    /// damaged and waits for its repair.
     pub fn get(
         &self,
         request: &GetRequest<'_>,
@@ -327,6 +328,11 @@ impl Scan<'_> {
             let Some(record) = record else {
                 if self.stops_for_archive(number) {
                     return Ok(number);
+                }
+                match self.reader.may_skip((at, entry.size as usize)) {
+                    // The messages before it need not wait.
+                    Err(_) if number > 0 => return Ok(number),
+                    skipped => skipped?,
                 }
                 if at < self.reader.log.min_offset().get() {
                     self.removed_before = self.reader.log.next_file_start(PhysicalOffset(at)).get();

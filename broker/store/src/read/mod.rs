@@ -36,6 +36,7 @@ use crate::damage::DamageList;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
+use crate::repair::unreadable::Unreadable;
 
 pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
@@ -50,6 +51,7 @@ pub struct Reader {
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
     damage: Arc<DamageList>,
+    pub(crate) unreadable: Unreadable,
     pool: Arc<BufferPool>,
     blocks: RecentBlocks,
     limits: RwLock<Limits>,
@@ -100,6 +102,7 @@ impl Reader {
             queues,
             index,
             damage,
+            unreadable: Unreadable::default(),
             pool: Arc::default(),
             blocks: RecentBlocks::default(),
             archive: OnceLock::new(),
@@ -116,6 +119,11 @@ impl Reader {
         if self.blocks.rest() {
             self.pool.clear();
         }
+    }
+
+    /// Lets the next readers see what a repair has written.
+    pub(crate) fn forget_blocks(&self) {
+        self.blocks.clear();
     }
 
     fn limits(&self) -> Limits {
@@ -213,8 +221,22 @@ impl Reader {
     /// The records that these queue entries name by offset and length, or `None`. Neighbours take one read of the disk.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk fails, or a damaged record waits for its repair.
     pub fn records(
+        &self,
+        places: &[(PhysicalOffset, usize)],
+    ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let records = self.sound_records(places)?;
+        for (record, (at, len)) in records.iter().zip(places) {
+            if record.is_none() {
+                self.may_skip((at.get(), *len))?;
+            }
+        }
+        Ok(records)
+    }
+
+    /// See [`crate::internal::sound_records`].
+    pub(crate) fn sound_records(
         &self,
         places: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {

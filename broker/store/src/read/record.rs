@@ -151,6 +151,16 @@ impl Reader {
         Ok((hot || is_whole(&bytes, at)).then_some(bytes))
     }
 
+    /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.
+    pub(super) fn may_skip(&self, (at, len): Place) -> Result<(), StoreError> {
+        let place = PhysicalOffset(at);
+        let is_on_disk = self.log.file_at(at).is_some() && !self.log.is_hot(place);
+        if !is_on_disk || self.damage.contains(place) {
+            return Ok(());
+        }
+        self.unreadable.report(at, len)
+    }
+
     /// Returns the record at `at`; `None` if there is none or it is damaged.
     pub(super) fn record_at(
         &self,

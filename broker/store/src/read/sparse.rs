@@ -16,7 +16,7 @@ const LONGEST_GAP: i64 = 4096;
 /// The records that queue entries name by rising offset and length, or `None` for those that are damaged or deleted.
 ///
 /// # Errors
-/// When the disk fails.
+/// When the disk fails, or a damaged record waits for its repair.
 pub fn sparse_records(
     store: &Store,
     places: &[(PhysicalOffset, usize)],
@@ -33,7 +33,11 @@ pub fn sparse_records(
         }
         let record =
             reader.record_of_entry(&mut span, (at, len), std::iter::empty(), Blocking::Allowed);
-        records.push(record.map_err(ReadError::into_store_error)?);
+        let record = record.map_err(ReadError::into_store_error)?;
+        if record.is_none() {
+            reader.may_skip((at, len))?;
+        }
+        records.push(record);
     }
     Ok(records)
 }

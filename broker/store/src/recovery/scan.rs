@@ -18,7 +18,7 @@ use crate::damage::{DamagedRange, DamagedRecord, SECTOR, has_unwritten_parts};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
-use crate::offset::{PhysicalOffset, QueueOffset};
+use crate::offset::PhysicalOffset;
 
 /// The last files of the log, which are always scanned.
 const LAST_FILES: usize = 3;
@@ -42,6 +42,8 @@ pub(crate) struct Scanned {
     pub(crate) dispatched_from: i64,
     /// With `SYNC_FLUSH` after a crash: the end of the records that follow the damage at which the log ends, if any do.
     pub(crate) stranded_end: Option<i64>,
+    /// The same for a replicated store that no power cut can have torn. So these records were written completely.
+    pub(crate) cut_records_end: Option<i64>,
 }
 
 /// Input of the scan.
@@ -50,6 +52,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
     pub(crate) clean: bool,
+    /// Whether the store is replicated, and no power cut has taken acknowledged messages from it.
+    pub(crate) is_intact_replica: bool,
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedRange>,
@@ -115,6 +119,7 @@ impl Scan<'_> {
                 last_store_timestamp: 0,
                 dispatched_from: 0,
                 stranded_end: None,
+                cut_records_end: None,
             });
         };
         let needed = derived.needed_from(PhysicalOffset(min)).get().max(min);
@@ -200,9 +205,9 @@ impl Scan<'_> {
             .first()
             .map_or(pass.end, |suspect| suspect.range.from.get());
         let anything_behind = !pass.suspects.is_empty() || pass.anything_at(end)?;
-        let may_strand =
-            anything_behind && self.unacknowledged_from.is_some() && reason != CUT_HERE;
-        let stranded_end = if may_strand {
+        let may_strand = self.unacknowledged_from.is_some();
+        let ends_at_damage = anything_behind && reason != CUT_HERE;
+        let records_end = if ends_at_damage && (may_strand || self.is_intact_replica) {
             pass.end_of_records_behind(end)?
         } else {
             None
@@ -237,7 +242,8 @@ impl Scan<'_> {
             queues: pass.queues,
             last_store_timestamp: pass.last_store_timestamp,
             dispatched_from: dispatch_from,
-            stranded_end,
+            stranded_end: records_end.filter(|_| may_strand),
+            cut_records_end: records_end.filter(|_| !may_strand),
         }))
     }
 
@@ -535,11 +541,7 @@ impl Pass<'_, '_> {
                         self.derived.see_damaged(&record);
                     }
                     suspect.bytes = record.raw().to_vec();
-                    suspect.range.record = Some(DamagedRecord {
-                        topic: record.topic().to_owned(),
-                        queue_id: record.queue_id(),
-                        queue_offset: QueueOffset(record.queue_offset()),
-                    });
+                    suspect.range.record = Some(DamagedRecord::of(&record));
                 }
                 Ok(Next::Suspect(suspect))
             }

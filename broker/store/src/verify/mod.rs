@@ -277,6 +277,7 @@ impl StoreReader {
         let mut config = StoreConfig::new(&self.root);
         config.mapped_file_size_commit_log = self.layout.sizes.commit_log_file.unwrap_or(1 << 30);
         let scan = Scan {
+            is_intact_replica: false,
             config: &config,
             files: Arc::clone(&self.layout.log),
             checkpoint: self.checkpoint,

@@ -1,0 +1,438 @@
+//! A disk damages messages of which another member of the set has a sound copy.
+
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use minimq_broker::{Broker, Environment};
+use minimq_common::temporary::TemporaryFolder;
+use minimq_protocol::code::response;
+use minimq_testkit::wait::until_async;
+use minimq_testkit::{Keys, name_server};
+
+use super::addresses::{configure, trouble};
+use super::copies::{FILES, SLAVE, end, has_all};
+use super::in_sync::in_sync;
+use super::journal::newest;
+use super::promotion::{elect, texts};
+use super::queries::found;
+use super::receiving::pop;
+use super::support::{Harness, TIMEOUT, records};
+use super::timers::{Time, fill};
+
+const FILE_SIZE: i64 = 65_536;
+const ALL: [&str; 3] = ["first", "second", "third"];
+const SKIP: &str = "skipDamagedRecords=true";
+const NEW_SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=2"];
+/// Positions in a record.
+const SIZE: i64 = 2;
+const MAGIC: i64 = 5;
+const BODY: i64 = 90;
+
+/// A master and a slave that have the messages [`ALL`] in topic T.
+struct Set {
+    master: Harness,
+    slave: Harness,
+    /// Where each message is in the log.
+    places: Vec<Range<i64>>,
+    time: Time,
+    /// The setting for both brokers.
+    name_server: String,
+    _server: (minimq_namesrv::Running, TemporaryFolder),
+}
+
+impl Set {
+    async fn start() -> Self {
+        let folder = TemporaryFolder::new().unwrap();
+        let server = name_server(&Keys::name_server(folder.path()));
+        let name_server = format!("namesrvAddr={}", server.local_addr());
+        let time = Time::new();
+        let master = time.broker(&[FILES, &name_server]).await;
+        let slave = time
+            .broker(&[SLAVE[0], SLAVE[1], FILES, &name_server])
+            .await;
+        in_sync(&master, 1).await;
+        master.create_topic("T", 1).await;
+        has_all(&slave, &master).await;
+        let places = send_all(&master).await;
+        has_all(&slave, &master).await;
+        Self {
+            master,
+            slave,
+            places,
+            time,
+            name_server,
+            _server: (server, folder),
+        }
+    }
+
+    /// Lets the messages become too old for a start to check them, and leave the memory of both brokers.
+    async fn aged(mut self) -> Self {
+        fill(&self.master).await;
+        fill(&self.master).await;
+        has_all(&self.slave, &self.master).await;
+        self.master = self.master.restart().await;
+        self.slave = self.slave.restart().await;
+        self
+    }
+}
+
+async fn send_all(broker: &Harness) -> Vec<Range<i64>> {
+    let mut places = Vec::new();
+    for text in ALL {
+        broker.send("T", &[("KEYS", text)], text).await;
+        places.push(newest(broker, "T").await);
+    }
+    places
+}
+
+fn log_file(folder: &Path, at: i64) -> PathBuf {
+    folder.join(format!("store/commitlog/{:020}", at - at % FILE_SIZE))
+}
+
+fn overwrite(folder: &Path, at: i64, bytes: &[u8]) {
+    let file = std::fs::File::options()
+        .write(true)
+        .open(log_file(folder, at));
+    file.unwrap()
+        .write_all_at(bytes, (at % FILE_SIZE) as u64)
+        .unwrap();
+}
+
+/// Stops a broker, and returns its store as a kill would have left it.
+async fn killed(broker: Harness) -> TemporaryFolder {
+    let folder = broker.copy_of_store();
+    broker.stop().await;
+    folder
+}
+
+async fn restart_with_damage(broker: Harness, at: i64) -> Harness {
+    let folder = broker.folder.clone();
+    broker
+        .restart_after(|_| overwrite(folder.path(), at, b"?"))
+        .await
+}
+
+/// Pulls T to its end as a consumer does: it repeats a pull that fails, and follows the offset in each answer.
+async fn consume(broker: &Harness) -> Vec<String> {
+    let (mut bodies, mut offset) = (Vec::new(), 0);
+    until_async("the end of the queue", async || {
+        let answer = broker.pull("T", offset, ("TAG", "*")).await;
+        if let Some(next) = answer.ext.get("nextBeginOffset") {
+            offset = next.parse().unwrap();
+            for record in records(&answer) {
+                bodies.push(String::from_utf8_lossy(record.body()).into_owned());
+            }
+        }
+        offset >= ALL.len() as i64
+    })
+    .await;
+    bodies
+}
+
+/// What the metrics count, and `mqadmin damagedRecords` lists.
+fn damaged_parts(broker: &Harness) -> usize {
+    broker.broker.store.log_store().damage().ranges().len()
+}
+
+pub(super) async fn until_restarted(broker: Harness) -> Harness {
+    let wants_restart = broker.broker.start_again.cancelled();
+    tokio::time::timeout(TIMEOUT, wants_restart).await.unwrap();
+    broker.restart().await
+}
+
+async fn until_it_names_the_remedy(broker: &Harness) {
+    until_async("the report of the damage", async || {
+        trouble(broker)
+            .await
+            .is_some_and(|text| text.contains(SKIP))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_master_copies_a_damaged_message_from_its_slave_wherever_it_is() {
+    for (message, byte) in [
+        (0, BODY),
+        (1, BODY),
+        (1, MAGIC),
+        (2, BODY),
+        (2, MAGIC),
+        (2, SIZE),
+    ] {
+        let set = Set::start().await;
+        let folder = killed(set.master).await;
+        overwrite(folder.path(), set.places[message].start + byte, b"?");
+        let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
+        master.broker.settle().await;
+        assert_eq!(texts(&master, "T").await, ALL, "byte {byte} of {message}");
+        assert_eq!(found(&master, ALL[message]).await, [ALL[message]]);
+        assert_eq!(damaged_parts(&master), 0);
+        set.slave.stop().await;
+        master.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_copies_lost_files_from_its_slave() {
+    let set = Set::start().await.aged().await;
+    has_all(&set.slave, &set.master).await;
+    let (folder, last) = (set.master.folder.clone(), end(&set.master));
+    let lose_files = |_: &Path| {
+        for at in [FILE_SIZE, last] {
+            std::fs::remove_file(log_file(folder.path(), at)).unwrap();
+        }
+    };
+    let master = set.master.restart_after(lose_files).await;
+    for offset in 0..32 {
+        let messages = master.messages("Other", offset).await;
+        assert_eq!(messages[0].queue_offset(), offset);
+    }
+    set.slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_master_refuses_each_start_until_its_slave_is_back() {
+    for message in [1, 2] {
+        let set = Set::start().await;
+        let settings = [FILES, &set.name_server];
+        until_async("the master has saved who is in sync", async || {
+            !set.master
+                .broker
+                .store
+                .log_store()
+                .epochs()
+                .unwrap()
+                .in_sync
+                .is_empty()
+        })
+        .await;
+        let folder = killed(set.master).await;
+        let store_of_slave = killed(set.slave).await;
+        overwrite(folder.path(), set.places[message].start + BODY, b"?");
+        let empty_slave = Harness::start(&[settings, NEW_SLAVE].concat()).await;
+        for _ in 0..2 {
+            let local = Harness::configure(Environment::default(), &folder, &settings);
+            let started = Broker::start_in(local.keys.config(), local.environment).await;
+            let refusal = started.err().unwrap().to_string();
+            assert!(refusal.contains(SKIP), "{refusal}");
+        }
+        empty_slave.stop().await;
+        let slave = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;
+        let master = Harness::start_in(folder, &settings).await;
+        assert_eq!(consume(&master).await, ALL);
+        slave.stop().await;
+        master.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_keeps_its_copy_of_a_message_that_its_master_has_given_up() {
+    let set = Set::start().await;
+    let folder = killed(set.slave).await;
+    let master = set.master.restart_as(&[SKIP]).await;
+    let master = restart_with_damage(master, set.places[1].start + BODY).await;
+    let master = master.restart_as(&["skipDamagedRecords=false"]).await;
+    assert_eq!(consume(&master).await, ["first", "third"]);
+    let settings = [SLAVE[0], SLAVE[1], FILES, &set.name_server];
+    let slave = Harness::start_in(folder, &settings).await;
+    in_sync(&master, 1).await;
+    assert_eq!(consume(&slave).await, ALL);
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_slave_serves_nothing_and_cannot_be_promoted_until_it_is_repaired() {
+    let set = Set::start().await;
+    // More than a slave compares when it connects.
+    fill(&set.master).await;
+    has_all(&set.slave, &set.master).await;
+    let folder = killed(set.master).await;
+    let slave = restart_with_damage(set.slave, set.places[1].start + BODY).await;
+    for refused in [
+        slave.pull("T", 0, ("TAG", "*")).await,
+        elect(&slave, true).await,
+    ] {
+        assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE);
+        assert!(refused.remark().contains(SKIP), "{}", refused.remark());
+    }
+    until_it_names_the_remedy(&slave).await;
+    let master = Harness::start_in(folder, &[FILES, &set.name_server]).await;
+    let slave = until_restarted(slave).await;
+    assert_eq!(consume(&slave).await, ALL);
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_whose_last_message_is_damaged_is_promoted_only_by_force() {
+    let set = Set::start().await;
+    let folder = killed(set.slave).await;
+    set.master.stop().await;
+    overwrite(folder.path(), set.places[2].start + BODY, b"?");
+    let slave = Harness::start_in(folder, &[SLAVE[0], SLAVE[1], FILES, &set.name_server]).await;
+    let refused = elect(&slave, false).await;
+    assert!(
+        refused.remark().contains("the end of this slave's log"),
+        "{refused:?}"
+    );
+    assert_eq!(elect(&slave, true).await.code, 0);
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pulls_and_receives_get_old_messages_that_were_damaged_while_the_broker_ran() {
+    let set = Set::start().await.aged().await;
+    let (master, slave) = (set.master, set.slave);
+    overwrite(slave.folder.path(), set.places[1].start + BODY, b"?");
+    assert_eq!(consume(&slave).await, ALL);
+
+    let all_messages = vec![0; (set.places[2].end - set.places[0].start) as usize];
+    overwrite(master.folder.path(), set.places[0].start, &all_messages);
+    let mut received = 0;
+    until_async("all messages", async || {
+        received += records(&master.call(pop("G", "T", &[])).await).len();
+        received == ALL.len()
+    })
+    .await;
+    has_all(&slave, &master).await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_timer_is_delivered() {
+    let set = Set::start().await;
+    let at = end(&set.master);
+    set.master
+        .send("T", &[("TIMER_DELAY_MS", "60000")], &"x".repeat(3_000))
+        .await;
+    let set = set.aged().await;
+    overwrite(set.master.folder.path(), at + 2_000, b"?");
+    set.time.manual.set_ms(set.time.start + 60_000);
+    until_async("the timer", async || {
+        set.time
+            .manual
+            .advance(std::time::Duration::from_millis(10));
+        texts(&set.master, "T").await.last() == Some(&"x".repeat(3_000))
+    })
+    .await;
+    set.slave.stop().await;
+    set.master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_wait_for_a_member_that_is_away_until_the_operator_gives_the_message_up() {
+    let set = Set::start().await.aged().await;
+    set.slave.stop().await;
+    let master = set.master;
+    overwrite(master.folder.path(), set.places[1].start + BODY, b"?");
+    assert_eq!(texts(&master, "T").await, ["first"]);
+    until_it_names_the_remedy(&master).await;
+    let refused = master.pull("T", 1, ("TAG", "*")).await;
+    assert!(refused.remark().contains("is damaged"), "{refused:?}");
+    assert_eq!(configure(&master, SKIP).await.code, 0);
+    assert_eq!(consume(&master).await, ["first", "third"]);
+    until_async("health", async || trouble(&master).await.is_none()).await;
+    assert_eq!(damaged_parts(&master), 1);
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_is_damaged_on_all_members_is_skipped_and_reported() {
+    let set = Set::start().await.aged().await;
+    for broker in [&set.master, &set.slave] {
+        overwrite(broker.folder.path(), set.places[1].start + BODY, b"?");
+    }
+    assert_eq!(consume(&set.master).await, ["first", "third"]);
+    assert_eq!(damaged_parts(&set.master), 1);
+    set.slave.stop().await;
+    set.master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_without_replicas_reports_the_damage_that_a_consumer_has_skipped() {
+    let broker = Harness::start(&[FILES]).await;
+    let places = send_all(&broker).await;
+    let broker = broker.restart().await;
+    overwrite(broker.folder.path(), places[1].start + BODY, b"?");
+    assert_eq!(texts(&broker, "T").await, ["first", "third"]);
+    until_async("the report", async || damaged_parts(&broker) == 1).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_on_both_members_costs_only_the_message_that_neither_has() {
+    for is_found_by_start in [true, false] {
+        let mut set = Set::start().await;
+        if is_found_by_start {
+            fill(&set.master).await;
+            has_all(&set.slave, &set.master).await;
+            set.slave = set.slave.restart().await;
+        } else {
+            set = set.aged().await;
+        }
+        let (places, folder) = (set.places, set.master.folder.clone());
+        // The slave lacks a message within the master's hole, and the record after that hole.
+        for at in [places[1].start, places[2].end] {
+            overwrite(set.slave.folder.path(), at + MAGIC, b"?");
+        }
+        let hole = vec![0; (places[2].end - places[0].start) as usize];
+        let damage = |_: &Path| overwrite(folder.path(), places[0].start, &hole);
+        let master = set.master.restart_after(damage).await;
+        assert_eq!(
+            consume(&master).await,
+            ["first", "third"],
+            "{is_found_by_start}"
+        );
+        set.slave.stop().await;
+        master.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_repairs_old_damage_for_a_new_slave() {
+    let set = Set::start().await.aged().await;
+    overwrite(set.master.folder.path(), set.places[0].start + BODY, b"?");
+    overwrite(set.master.folder.path(), set.places[2].start + MAGIC, b"?");
+    let new = Harness::start(&[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
+    has_all(&new, &set.master).await;
+    assert_eq!(consume(&new).await, ALL);
+    for broker in [new, set.slave, set.master] {
+        broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_slave_does_not_deliver_a_damaged_body_that_it_had_to_copy() {
+    let set = Set::start().await;
+    set.slave.stop().await;
+    let master = set.master.restart_as(&[SKIP]).await;
+    let master = restart_with_damage(master, set.places[1].start + BODY).await;
+    let new = Harness::start(&[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
+    has_all(&new, &master).await;
+    assert_eq!(consume(&new).await, ["first", "third"]);
+    new.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_gets_back_the_end_of_its_log_behind_a_message_that_both_have_lost() {
+    let set = Set::start().await;
+    set.master.broker.store.flush_queues().unwrap();
+    let folder = killed(set.master).await;
+    let lost = set.places[1].start..set.places[2].end;
+    overwrite(
+        folder.path(),
+        lost.start,
+        &vec![0; (lost.end - lost.start) as usize],
+    );
+    let slave = restart_with_damage(set.slave, lost.start + BODY).await;
+    let master = Harness::start_in(folder, &[FILES, &set.name_server]).await;
+    assert_eq!(consume(&master).await, ["first", "third"]);
+    assert_eq!(damaged_parts(&master), 1);
+    slave.stop().await;
+    master.stop().await;
+}
