@@ -311,7 +311,7 @@ async fn a_slave_is_shown_with_its_lag() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes long without optimisation; .ci/run runs it"]
+#[ignore = "takes long without optimisation; .ci/run full runs it"]
 async fn a_thousand_topics_and_groups_are_divided_into_pages() {
     let cluster = crowd().await;
     let console = Console::for_crowd(cluster.name_server());

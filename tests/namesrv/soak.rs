@@ -116,7 +116,7 @@ fn disturb(server: std::net::SocketAddr, seed: u64, end: &AtomicBool, sent: &Ato
 }
 
 #[test]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 fn random_frames_cause_no_errors_and_memory_does_not_grow() {
     let seconds = std::env::var("MINIMQ_SOAK_S").map_or(10, |text| text.parse().unwrap());
     let mut server = NameServer::start(&[

@@ -21,7 +21,7 @@ pub(crate) fn soak_or(seconds: u64) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn mixed_traffic_without_failures_is_delivered_correctly() {
     let cluster = Cluster::start(2);
     let traffic = Traffic::start(&cluster).await;
@@ -31,7 +31,7 @@ async fn mixed_traffic_without_failures_is_delivered_correctly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn traffic_continues_after_each_role_was_stopped_and_killed() {
     let mut cluster = Cluster::start(1);
     let traffic = Traffic::start(&cluster).await;
@@ -53,7 +53,7 @@ async fn traffic_continues_after_each_role_was_stopped_and_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn traffic_continues_without_a_name_server() {
     let mut cluster = Cluster::start(1);
     let traffic = Traffic::start(&cluster).await;
@@ -67,7 +67,7 @@ async fn traffic_continues_without_a_name_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn clients_find_a_broker_that_restarts_at_another_address() {
     let mut cluster = Cluster::start(1);
     let traffic = Traffic::start(&cluster).await;
@@ -84,7 +84,7 @@ async fn clients_find_a_broker_that_restarts_at_another_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn one_of_two_brokers_takes_all_traffic_while_the_other_is_down() {
     let mut cluster = Cluster::start(2);
     let traffic = Traffic::start(&cluster).await;

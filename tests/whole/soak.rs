@@ -135,7 +135,7 @@ fn rss_anon(pid: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_memory_stays_constant()
  {
     let cluster = Cluster::start(1);
