@@ -1,26 +1,54 @@
 //! Ports for programs that are told theirs.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::{SocketAddr, UdpSocket};
+use std::ops::Range;
+use std::sync::Mutex;
 
 use tokio::net::TcpSocket;
 
 /// The ports lie below those that Linux gives to outgoing connections and to listeners on port 0. These could take a port before its
 /// program starts, or while it starts again.
-const LOWEST: u32 = 12_000;
-const PORTS: u32 = 20_000;
+const LOWEST: u16 = 12_000;
+const BLOCKS: u16 = 80;
+const BLOCK_LEN: u16 = 250;
 
-/// A run of `count` ports that are free now, and that no other test of this process has got.
+/// Ports that only this process gives out.
+struct Block {
+    unused: Range<u16>,
+    /// Bound to the first port, so that test programs which run side by side take other blocks. It is in no TCP listener's way.
+    _claim: UdpSocket,
+}
+
+impl Block {
+    fn claim() -> Self {
+        // Processes begin at different places, since the connections of an earlier one may still be closing.
+        let begin = (std::process::id() % u32::from(BLOCKS)) as u16;
+        let block = (begin..BLOCKS).chain(0..begin).find_map(|number| {
+            let first = LOWEST + number * BLOCK_LEN;
+            Some(Self {
+                _claim: UdpSocket::bind(("127.0.0.1", first)).ok()?,
+                unused: first..first + BLOCK_LEN,
+            })
+        });
+        block.expect("a block of ports that no test program has claimed")
+    }
+}
+
+/// A run of `count` ports that are free now, and that no other test has got.
 pub fn free(count: u16) -> u16 {
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Processes begin at different places.
-    let begin = (std::process::id() % PORTS) * 997;
+    static CLAIMED: Mutex<Vec<Block>> = Mutex::new(Vec::new());
+    assert!(count <= BLOCK_LEN);
+    let mut claimed = CLAIMED.lock().unwrap();
     loop {
-        let given = GIVEN.fetch_add(count.into(), Ordering::Relaxed);
-        assert!(given < PORTS, "no {count} ports in a row are free");
-        let first = u16::try_from(LOWEST + (begin + given) % PORTS).unwrap();
-        if (first..first + count).all(is_free) {
-            return first;
+        match claimed.last_mut() {
+            Some(block) if block.unused.len() >= count.into() => {
+                let first = block.unused.start;
+                block.unused.start += count;
+                if (first..first + count).all(is_free) {
+                    return first;
+                }
+            }
+            _ => claimed.push(Block::claim()),
         }
     }
 }
