@@ -125,6 +125,15 @@ impl<'a> Members<'a> {
 
     /// Finds the longest sound copy of a part that begins at a record. The part may lie beyond the end of this broker's log.
     pub(crate) async fn search(&mut self, part: &Range<i64>) -> Search {
+        self.search_where(part, |_| true).await
+    }
+
+    /// As [`Self::search`], for a caller that can tell damage which no checksum covers.
+    pub(crate) async fn search_where(
+        &mut self,
+        part: &Range<i64>,
+        is_usable: impl Fn(&Patch) -> bool,
+    ) -> Search {
         let mut best: Option<SoundCopy> = None;
         let mut without_copy = BTreeSet::new();
         for address in self.addresses.clone() {
@@ -132,7 +141,8 @@ impl<'a> Members<'a> {
             if best_len as i64 == part.end - part.start {
                 break;
             }
-            match self.ask(&address, part).await {
+            let answer = self.ask(&address, part).await;
+            match answer.map(|patch| patch.filter(&is_usable)) {
                 Ok(Some(patch)) if patch.bytes.len() > best_len => {
                     best = Some(SoundCopy { patch, address })
                 }

@@ -22,8 +22,7 @@ fn patch(opened: &Opened, members: &mut Members<'_>, gap: &Gap) -> Option<Patch>
     let part = part.filter(|part| part.end - part.start <= LONGEST_COPY)?;
     let closes_gap =
         |patch: &Patch| patch.place() == part && has_journal_record(&patch.bytes, patch.at, gap.at);
-    if let Search::Found(copy) = Handle::current().block_on(members.search(&part))
-        && closes_gap(&copy.patch)
+    if let Search::Found(copy) = Handle::current().block_on(members.search_where(&part, closes_gap))
     {
         tracing::warn!("{gap}: it is copied from the broker at {}", copy.address);
         return Some(copy.patch);

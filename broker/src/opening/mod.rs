@@ -97,6 +97,7 @@ impl Opener<'_> {
     fn open_mended(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
         opened.accept_loss_by_power_cut()?;
+        self.check_incomplete_write(&opened.store)?;
         opened = self.copy_unrepaired(opened)?;
         let mut tried = Vec::new();
         for _ in 0..MOST_ROUNDS {

@@ -1,7 +1,7 @@
 //! What a member of a set does at its start about damage in its log, before any consumer can skip the messages there.
 
 use minimq_store::internal::{self, Patch};
-use minimq_store::{StoreError, StoreRole};
+use minimq_store::{Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
 use crate::base::StartError;
@@ -11,6 +11,22 @@ use crate::log::damage::give_up;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
+    /// If another member has a record where this log ends with an incomplete write, the record may have been acknowledged, and the
+    /// end counts as damage. Nobody is waited for, because any kill can leave such an end.
+    pub(super) fn check_incomplete_write(&self, store: &Store) -> Result<(), StoreError> {
+        // After a power cut, the set knows already that this broker may lack messages.
+        let is_intact = store.log_store().epochs().is_some_and(|own| own.intact);
+        if is_intact && let Some(at) = internal::incomplete_write(store) {
+            let mut members = self.members(store);
+            if let Search::Found(copy) =
+                Handle::current().block_on(members.search(&(at..at + LONGEST_COPY)))
+            {
+                internal::unrepaired(store).add_cut_off(at..copy.patch.place().end)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Copies what the other members have, and opens the store again.
     pub(super) fn copy_unrepaired(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         while internal::unrepaired(&opened.store).first().is_some() {

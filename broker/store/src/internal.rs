@@ -14,7 +14,7 @@ pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::repair::unreadable::{
     Unreadable, check_log, give_up_unreadable, list_as_damaged, repair_unreadable, unreadable_parts,
 };
-pub use crate::repair::unrepaired::Unrepaired;
+pub use crate::repair::unrepaired::{Unrepaired, incomplete_write};
 pub use crate::retention::cleaner::FileAges;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};

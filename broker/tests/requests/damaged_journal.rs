@@ -9,7 +9,7 @@ use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 
 use super::copies::{FILES, NameServer, SLAVE, end, has_all};
-use super::damaged_messages::until_restarted;
+use super::damaged_messages::{overwrite, until_restarted};
 use super::journal::newest;
 use super::promotion::{elect, texts};
 use super::support::Harness;
@@ -47,6 +47,39 @@ async fn master_and_slave_copy_a_record_with_a_damaged_body_from_each_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_copy_a_record_with_a_damaged_topic_from_each_other() {
     copy_a_damaged_record(Byte::FromEnd(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_asks_its_other_slave_if_the_first_has_a_damaged_topic_too() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let name_server = format!("namesrvAddr={}", server.local_addr());
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let mut slaves = Vec::new();
+    for id in ["brokerId=1", "brokerId=2"] {
+        slaves.push(Harness::start(&["brokerRole=SLAVE", id, FILES, &name_server]).await);
+    }
+    let record = with_topic(&master).await;
+    master.create_topic("Later", 1).await;
+    for slave in &slaves {
+        has_all(slave, &master).await;
+        slave.broker.settle().await;
+    }
+    // Members are asked in the order of their addresses.
+    slaves.sort_by_key(|slave| slave.broker.identity.address.clone());
+    let in_topic = record.end - 5;
+    overwrite(slaves[0].folder.path(), in_topic, b"x");
+    let store = master.folder.clone();
+    let damage = |config: &Path| {
+        overwrite(store.path(), in_topic, b"y");
+        std::fs::remove_dir_all(config.with_file_name("consumequeue")).unwrap();
+    };
+    let master = master.restart_after(damage).await;
+    assert_eq!(texts(&master, "T").await, ["first"]);
+    for slave in slaves {
+        slave.stop().await;
+    }
+    master.stop().await;
 }
 
 /// A byte of a record.

@@ -90,7 +90,7 @@ fn log_file(folder: &Path, at: i64) -> PathBuf {
     folder.join(format!("store/commitlog/{:020}", at - at % FILE_SIZE))
 }
 
-fn overwrite(folder: &Path, at: i64, bytes: &[u8]) {
+pub(super) fn overwrite(folder: &Path, at: i64, bytes: &[u8]) {
     let file = std::fs::File::options()
         .write(true)
         .open(log_file(folder, at));
@@ -171,6 +171,53 @@ async fn a_killed_master_copies_a_damaged_message_from_its_slave_wherever_it_is(
         set.slave.stop().await;
         master.stop().await;
     }
+}
+
+/// Sends a fourth message whose body has the zeros of an incomplete write. Then kills the master, and damages that record.
+async fn killed_with_doubtful_end(master: Harness, slave: &Harness) -> TemporaryFolder {
+    // Neither the checkpoint nor the queue of this copy knows the message.
+    let folder = master.copy_of_store();
+    master.send("T", &[], &"\0".repeat(100)).await;
+    let at = newest(&master, "T").await.start;
+    has_all(slave, &master).await;
+    std::fs::copy(
+        log_file(master.folder.path(), at),
+        log_file(folder.path(), at),
+    )
+    .unwrap();
+    master.stop().await;
+    overwrite(folder.path(), at + BODY, b"?");
+    folder
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_copies_a_damaged_last_message_that_looks_like_an_incomplete_write() {
+    let set = Set::start().await;
+    let folder = killed_with_doubtful_end(set.master, &set.slave).await;
+    let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
+    assert_eq!(texts(&master, "T").await[ALL.len()..], ["\0".repeat(100)]);
+    set.slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_may_follow_knows_that_it_lacks_such_a_message() {
+    let set = Set::start().await;
+    let folder = killed_with_doubtful_end(set.master, &set.slave).await;
+    let member = Harness::start_in(folder, &[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
+    assert!(!member.broker.store.log_store().epochs().unwrap().intact);
+    set.slave.stop().await;
+    member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_waits_for_no_slave_after_what_looks_like_an_incomplete_write() {
+    let set = Set::start().await;
+    let folder = killed_with_doubtful_end(set.master, &set.slave).await;
+    set.slave.stop().await;
+    let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
+    assert_eq!(texts(&master, "T").await, ALL);
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
