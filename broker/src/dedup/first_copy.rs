@@ -100,7 +100,7 @@ impl Dedup {
     pub(super) fn counts(&self, record: &MessageView, window_ms: i64) -> bool {
         record.topic() != TRANS_HALF_TOPIC
             && self.clock.now_ms() - record.store_timestamp() <= window_ms
-            && !self.log.is_purged(record)
+            && !self.log.is_gone(record)
     }
 
     /// Whether a message was recalled, or may have been.

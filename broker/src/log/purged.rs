@@ -2,6 +2,8 @@
 
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{MessageView, name};
+use minimq_store::PhysicalOffset;
+use minimq_store::internal::is_topic_deleted;
 
 use crate::base::Refusal;
 use crate::state::ArchiveEdit;
@@ -30,21 +32,23 @@ impl Log {
         Ok(durability.until(writer.end()))
     }
 
-    /// Whether a record's message has expired or was purged. The id that the sender of a delayed or transactional message gets is
-    /// that of a record in an internal queue. That record goes with its topic, unless it still waits.
-    pub(crate) fn is_purged(&self, message: &MessageView) -> bool {
+    /// Whether a record's message has expired, was purged, or was deleted with its topic. The id that the sender of a delayed or
+    /// transactional message gets is that of a record in an internal queue. While that record waits, only a deletion ends it.
+    pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
         let offset = message.queue_offset();
+        let at = message.physical_offset();
+        let is_deleted = |topic| is_topic_deleted(&self.store, topic, PhysicalOffset(at));
         let has_waited = match message.topic() {
             name::SCHEDULE_TOPIC => {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }
             name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
             name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
-            _ => return is_below_floor(&self.store, message),
+            topic => return is_deleted(topic) || is_below_floor(&self.store, message),
         };
         let topic = message.properties().get(property::REAL_TOPIC);
-        has_waited
-            && topic.is_some_and(|topic| message.physical_offset() < tables.floors.below(topic))
+        topic
+            .is_some_and(|topic| is_deleted(topic) || has_waited && at < tables.floors.below(topic))
     }
 }

@@ -10,6 +10,7 @@ use minimq_protocol::header::{
 use minimq_protocol::message_id::OffsetId;
 use minimq_testkit::wait::until_async;
 
+use super::journal::delete_topic;
 use super::support::{Harness, records};
 
 async fn query(broker: &Harness, key: &str, max_num: i32) -> Command {
@@ -118,6 +119,36 @@ async fn keys_with_the_same_hash_are_distinguished_by_the_client() {
         across.iter().all(|body| body.ends_with("-key")),
         "{across:?}"
     );
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_messages_of_a_deleted_topic_are_not_found_in_a_later_one_of_its_name() {
+    let mut broker = Harness::start(&[]).await;
+    let mut offsets = Vec::new();
+    for property in [("KEYS", "k"), ("TIMER_DELAY_MS", "3600000")] {
+        let answer = broker.send("T", &[property], "old").await;
+        let header: SendMessageResponse<'_> = answer.header().unwrap();
+        offsets.push(header.msg_id.parse::<OffsetId>().unwrap().physical_offset);
+    }
+    broker.broker.settle().await;
+    assert_eq!(broker.call(delete_topic("T")).await.code, 0);
+    broker.create_topic("T", 1).await;
+    broker.send("T", &[("KEYS", "k")], "new").await;
+    for _ in 0..2 {
+        until_async("the index", async || {
+            found(&broker, "k").await.contains(&"new".to_owned())
+        })
+        .await;
+        assert_eq!(found(&broker, "k").await, ["new"]);
+        for &offset in &offsets {
+            let header = ViewMessageRequest { offset };
+            let view = Command::request_with(request::VIEW_MESSAGE_BY_ID, &header);
+            let answer = broker.call(view).await;
+            assert!(answer.remark().contains("can not find"), "{answer:?}");
+        }
+        broker = broker.restart().await;
+    }
     broker.stop().await;
 }
 

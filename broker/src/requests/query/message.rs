@@ -40,8 +40,7 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     // A record of any other topic may have the same hash.
     found.records.retain(|record| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
-            !broker.log.is_purged(&message)
-                && rights.allows(rights.on_message(Level::Read, &message))
+            !broker.log.is_gone(&message) && rights.allows(rights.on_message(Level::Read, &message))
         })
     });
     let answer_header = QueryMessageResponse {
@@ -130,7 +129,7 @@ pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
             .message_at(&broker.store, header.offset, request.ext.get("topic"));
     let message = message
         .map_err(|error| missing(&format!(": {error}")))?
-        .filter(|message| !broker.log.is_purged(message))
+        .filter(|message| !broker.log.is_gone(message))
         .ok_or_else(|| missing(""))?;
     Ok(success(request).with_body(message.into_raw()))
 }
