@@ -11,6 +11,7 @@ use crate::{CallError, Client, ClientConfig, Limits, ServerRequests, TlsError};
 
 pub use crate::catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
 pub use crate::in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
+pub use crate::listener::Listener;
 
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.

@@ -59,6 +59,7 @@ pub mod internal;
 mod latencies;
 #[doc(hidden)]
 pub mod limits;
+mod listener;
 mod reader;
 mod registry;
 #[doc(hidden)]

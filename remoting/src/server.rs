@@ -21,6 +21,7 @@ use crate::grpc_client;
 use crate::in_memory::{self, AcceptPipe, PipeListener};
 use crate::latencies::Latencies;
 use crate::limits::Limits;
+use crate::listener::Listener;
 use crate::registry::{Membership, Registry};
 use crate::service::Service;
 use crate::stream::{SocketOrPipe, Stream};
@@ -61,7 +62,7 @@ impl ServerConfig {
 /// A server that has bound its ports but does not accept connections yet.
 pub struct Server<S: Service> {
     inner: Arc<Inner<S>>,
-    listeners: Vec<TcpListener>,
+    listeners: Vec<Listener>,
     local: Vec<SocketAddr>,
 }
 
@@ -100,11 +101,11 @@ impl<S: Service> Server<S> {
         let listeners = config
             .addrs
             .iter()
-            .map(|addr| listen(*addr))
+            .map(|addr| listen(*addr).map(Listener::from))
             .collect::<io::Result<Vec<_>>>()?;
         let local = listeners
             .iter()
-            .map(TcpListener::local_addr)
+            .map(Listener::local_addr)
             .collect::<io::Result<Vec<_>>>()?;
         let acceptor = Acceptor::new(config.tls.clone()).map_err(io::Error::other)?;
         let inner = Inner {
@@ -205,7 +206,7 @@ impl ServerHandle {
     }
 
     /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, then closes the rest.
-    /// Returns how many were closed that way.
+    /// Returns how many were closed that way. The ports are free afterwards.
     pub async fn shutdown(&self, drain: Duration) -> usize {
         self.stop.cancel();
         let deadline = Instant::now() + drain;
@@ -228,15 +229,18 @@ impl ServerHandle {
             connection.close(CloseReason::Shutdown);
             connection.closed().await;
         }
-        for task in self.tasks.lock().drain(..) {
-            task.abort();
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.iter().for_each(JoinHandle::abort);
+        // The tasks own the listeners.
+        for task in tasks {
+            let _ = task.await;
         }
         cut_off
     }
 }
 
 impl<S: Service> Inner<S> {
-    async fn accept(self: &Arc<Self>, index: usize, listener: &TcpListener) {
+    async fn accept(self: &Arc<Self>, index: usize, listener: &Listener) {
         let mut pause = ACCEPT_PAUSE.0;
         loop {
             match listener.accept().await {

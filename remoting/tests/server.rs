@@ -338,6 +338,13 @@ async fn an_ipv4_peer_of_a_socket_for_both_families_has_its_ipv4_address() {
 }
 
 #[tokio::test]
+async fn the_port_is_free_when_a_shutdown_returns() {
+    let (_, server) = serve(Limits::default());
+    server.shutdown(Duration::ZERO).await;
+    std::net::TcpListener::bind(server.local_addr()).unwrap();
+}
+
+#[tokio::test]
 async fn an_address_in_use_is_named() {
     let (_, server) = serve(Limits::default());
     let taken = server.local_addr();

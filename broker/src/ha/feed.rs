@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use minimq_common::internal::{EvictionToken, UnidentifiedConnections};
+use minimq_remoting::internal::Listener;
 use minimq_remoting::tls::Acceptor;
 use minimq_store::{CommitLog, StoreError};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -79,13 +80,9 @@ impl Replication {
     /// Serves slaves until the broker has stopped and they have the end of its log.
     pub(crate) async fn feed_slaves(
         self: Arc<Self>,
-        listener: std::net::TcpListener,
+        listener: Listener,
         tls: Option<Arc<Acceptor>>,
     ) {
-        let listener = match TcpListener::from_std(listener) {
-            Ok(listener) => listener,
-            Err(error) => return tracing::error!(%error, "slaves cannot connect"),
-        };
         let serve = async {
             let port = listener.local_addr().map_or(0, |addr| addr.port());
             let request = tokio::select! {
@@ -109,7 +106,7 @@ impl Replication {
 
     async fn accept_slaves(
         self: &Arc<Self>,
-        listener: &TcpListener,
+        listener: &Listener,
         tls: Option<Arc<Acceptor>>,
     ) -> Infallible {
         let offers = Arc::<Offers>::default();

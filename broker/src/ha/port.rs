@@ -10,6 +10,7 @@ use std::os::unix::net as unix;
 use std::time::Duration;
 
 use minimq_remoting::address::reserve;
+use minimq_remoting::internal::Listener;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
 
@@ -30,15 +31,14 @@ pub(crate) fn port_beside(keys: &BrokerConfig, port: u16) -> u16 {
 }
 
 /// Binds the port for slaves. Returns its number, and the listener or the reason why there is none.
-pub(crate) fn listen(keys: &BrokerConfig, port: u16) -> (u16, Result<TcpListener, String>) {
+pub(crate) fn listen(keys: &BrokerConfig, port: u16) -> (u16, Result<Listener, String>) {
     let beside = port_beside(keys, port);
     if beside == port {
         let reason = format!("no slave can copy this broker: there is no port above {port}");
         return (beside, Err(reason));
     }
     let bound = keys.bind_ip().map_err(io::Error::other).and_then(|ip| {
-        let listener = TcpListener::bind(SocketAddr::new(ip, beside))?;
-        listener.set_nonblocking(true)?;
+        let listener = Listener::try_from(TcpListener::bind(SocketAddr::new(ip, beside))?)?;
         Ok((listener.local_addr()?.port(), listener))
     });
     match bound {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use minimq_remoting::internal::Listener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; chars
 
 /// Accepts connections until `stop`.
 pub(super) async fn serve(
-    listener: TcpListener,
+    listener: Listener,
     mut acceptor: HttpAcceptor,
     shared: Arc<Shared>,
     stop: CancellationToken,

@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use minimq_remoting::ServerTls;
+use minimq_remoting::internal::Listener;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -161,8 +162,7 @@ impl Monitoring {
             source,
         };
         let listener = std::net::TcpListener::bind((host, port)).map_err(cannot)?;
-        listener.set_nonblocking(true).map_err(cannot)?;
-        let listener = tokio::net::TcpListener::from_std(listener).map_err(cannot)?;
+        let listener = Listener::try_from(listener).map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
         let mut labels = keys.labels.list().to_vec();
         let own = [

@@ -120,9 +120,7 @@ fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure>
         let what = format!("cannot listen on {host} port {port} (--port 0 takes a free one)");
         Failure::io(what, error)
     };
-    let listener = listener.map_err(refused)?;
-    listener.set_nonblocking(true).map_err(refused)?;
-    Ok(listener)
+    listener.map_err(refused)
 }
 
 /// The rules for requests, according to the options.

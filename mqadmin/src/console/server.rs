@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
+use minimq_remoting::internal::Listener;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 
@@ -44,8 +45,8 @@ pub(super) async fn serve(
     guard: Guard,
     accounts: Accounts,
 ) -> Result<Infallible, Failure> {
-    let listener = tokio::net::TcpListener::from_std(listener)
-        .map_err(|error| Failure::io("cannot listen", error))?;
+    let listener =
+        Listener::try_from(listener).map_err(|error| Failure::io("cannot listen", error))?;
     let (guard, accounts) = (Rc::new(guard), Rc::new(accounts));
     let room = Rc::new(Semaphore::new(MAX_REQUESTS));
     loop {

@@ -58,6 +58,13 @@ impl RealFolder {
     }
 }
 
+impl Drop for RealFolder {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is being started has the descriptor too.
+        let _ = self.handle.unlock();
+    }
+}
+
 impl Folder for RealFolder {
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
         let mut options = OpenOptions::new();
@@ -102,5 +109,19 @@ impl LogFile for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_a_folder_locked() {
+        let folder = tempfile::tempdir().unwrap();
+        let locked = RealFolder::open(folder.path()).unwrap();
+        let _in_child_process = locked.handle.try_clone().unwrap();
+        drop(locked);
+        RealFolder::open(folder.path()).unwrap();
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
 use minimq_remoting::internal::Dialer;
+use minimq_remoting::internal::Listener;
 use minimq_remoting::{Client, ClientConfig, NoServerRequests, TlsError, grpc_client, listen};
 use tokio_util::task::TaskTracker;
 
@@ -83,7 +84,7 @@ impl Proxy {
         let prober = connector.client(Arc::new(NoServerRequests))?;
         let context = Context::new(config, timings, Arc::new(routes), connector);
         let port = Arc::new(Port::new(context.clone())?);
-        let listener = listen(keys.listen_addr()?)?;
+        let listener = Listener::from(listen(keys.listen_addr()?)?);
         let address = listener.local_addr()?;
         let node = Node {
             cluster: None,

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use minimq_common::internal::UnidentifiedConnections;
+use minimq_remoting::internal::Listener;
 use minimq_remoting::is_due;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
 
@@ -15,7 +16,7 @@ use crate::transport::threads::ConnectionThreads;
 use crate::transport::{http2, proxy_protocol};
 
 /// Accepts connections until the proxy stops. `tasks` tracks them, and the listener.
-pub(crate) fn start_accepting(port: Arc<Port>, listener: TcpListener, tasks: TaskTracker) {
+pub(crate) fn start_accepting(port: Arc<Port>, listener: Listener, tasks: TaskTracker) {
     let listening = tasks.token();
     tokio::spawn(async move {
         let context = &port.context;
@@ -33,7 +34,7 @@ pub(crate) fn start_accepting(port: Arc<Port>, listener: TcpListener, tasks: Tas
 
 async fn accept(
     port: &Arc<Port>,
-    listener: TcpListener,
+    listener: Listener,
     tasks: &TaskTracker,
     threads: &mut ConnectionThreads,
 ) {
