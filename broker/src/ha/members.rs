@@ -123,6 +123,20 @@ impl<'a> Members<'a> {
         }
     }
 
+    /// Later searches ask only the members that answer now, and whose last record is of this epoch.
+    pub(crate) async fn keep_those_in_epoch(&mut self, epoch: i64) {
+        let peers = self.peers;
+        let if_in_epoch = async |address: String| {
+            let figures = peers
+                .runtime_info(Target::new(&address, TIMEOUT))
+                .await
+                .ok()?;
+            (figures.get("commitLogEpoch")?.parse() == Ok(epoch)).then_some(address)
+        };
+        let answers = join_all(self.addresses.iter().cloned().map(if_in_epoch)).await;
+        self.addresses = answers.into_iter().flatten().collect();
+    }
+
     /// Finds the longest sound copy of a part that begins at a record. The part may lie beyond the end of this broker's log.
     pub(crate) async fn search(&mut self, part: &Range<i64>) -> Search {
         self.search_where(part, |_| true).await

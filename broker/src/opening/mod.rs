@@ -97,7 +97,9 @@ impl Opener<'_> {
     fn open_mended(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
         opened.accept_loss_by_power_cut()?;
-        self.check_incomplete_write(&opened.store)?;
+        if let Some(patch) = self.copy_of_incomplete_write(&opened.store) {
+            opened = self.reopen_with(opened, &[patch])?;
+        }
         opened = self.copy_unrepaired(opened)?;
         let mut tried = Vec::new();
         for _ in 0..MOST_ROUNDS {
@@ -235,6 +237,7 @@ impl Opened {
 
     /// After a crash the store is not marked as clean, so that the next start still knows of the crash.
     fn close(self) -> Result<(), StoreError> {
+        internal::undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
             self.store.close()
         } else {

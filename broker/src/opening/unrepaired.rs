@@ -1,6 +1,7 @@
 //! What a member of a set does at its start about damage in its log, before any consumer can skip the messages there.
 
-use minimq_store::internal::{self, Patch};
+use minimq_protocol::message::{Verdict, VerifyBody, check};
+use minimq_store::internal::{self, IncompleteWrite, Patch};
 use minimq_store::{Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
@@ -10,21 +11,35 @@ use crate::log::damage::give_up;
 
 use super::{Opened, Opener};
 
+/// The head, the topic and the properties of a record have fewer bytes than this.
+const MOST_BESIDE_BODY: i64 = 128 << 10;
+
 impl Opener<'_> {
-    /// If another member has a record where this log ends with an incomplete write, the record may have been acknowledged, and the
-    /// end counts as damage. Nobody is waited for, because any kill can leave such an end.
-    pub(super) fn check_incomplete_write(&self, store: &Store) -> Result<(), StoreError> {
-        // After a power cut, the set knows already that this broker may lack messages.
-        let is_intact = store.log_store().epochs().is_some_and(|own| own.intact);
-        if is_intact && let Some(at) = internal::incomplete_write(store) {
-            let mut members = self.members(store);
-            if let Search::Found(copy) =
-                Handle::current().block_on(members.search(&(at..at + LONGEST_COPY)))
-            {
-                internal::unrepaired(store).add_cut_off(at..copy.patch.place().end)?;
-            }
-        }
-        Ok(())
+    /// Another member's copy of an incomplete last record. Nobody is waited for, because any kill can leave such a record.
+    pub(super) fn copy_of_incomplete_write(&self, store: &Store) -> Option<Patch> {
+        let IncompleteWrite { at, epoch } = IncompleteWrite::of(store)?;
+        let first_record_len = |patch: &Patch| match check(&patch.bytes, VerifyBody::Crc) {
+            Verdict::Whole(record) if record.physical_offset() == at => Some(record.size()),
+            _ => None,
+        };
+        let wanted = at..at + self.store_config.max_message_size as i64 + MOST_BESIDE_BODY;
+        let mut members = self.members(store);
+        let search = async {
+            // A later master has written other records at this offset.
+            members.keep_those_in_epoch(epoch).await;
+            members
+                .search_where(&wanted, |patch| first_record_len(patch).is_some())
+                .await
+        };
+        let Search::Found(copy) = Handle::current().block_on(search) else {
+            return None;
+        };
+        tracing::warn!(
+            "the last record of the log, at offset {at}, was incomplete or damaged: it is copied from the broker at {}",
+            copy.address
+        );
+        let bytes = copy.patch.bytes.slice(..first_record_len(&copy.patch)?);
+        Some(Patch { at, bytes })
     }
 
     /// Copies what the other members have, and opens the store again.

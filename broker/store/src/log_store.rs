@@ -52,6 +52,8 @@ pub struct LogStore {
     damage: Arc<DamageList>,
     pub(crate) unrepaired: Unrepaired,
     epochs: Epochs,
+    /// What the file said before this start began an epoch.
+    pub(crate) epochs_before_start: Option<EpochsContent>,
     counters: Arc<Counters>,
     report: RecoveryReport,
     next_file_timeout: Duration,

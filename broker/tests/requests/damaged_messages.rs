@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use minimq_broker::{Broker, Environment};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
+use minimq_store::{PhysicalOffset, common_point};
 use minimq_testkit::wait::until_async;
 use minimq_testkit::{Keys, name_server};
 
@@ -141,6 +142,15 @@ pub(super) async fn until_restarted(broker: Harness) -> Harness {
     broker.restart().await
 }
 
+/// A slave removes what follows the common point of both logs.
+#[track_caller]
+fn assert_slave_keeps(slave: &Harness, master: &Harness, up_to: i64) {
+    let epochs = |broker: &Harness| broker.broker.store.log_store().epochs().unwrap().epochs;
+    let up_to = PhysicalOffset(up_to);
+    let common = common_point((&epochs(slave), up_to), (&epochs(master), up_to));
+    assert_eq!(common, Some(up_to));
+}
+
 async fn until_it_names_the_remedy(broker: &Harness) {
     until_async("the report of the damage", async || {
         trouble(broker)
@@ -168,16 +178,22 @@ async fn a_killed_master_copies_a_damaged_message_from_its_slave_wherever_it_is(
         assert_eq!(texts(&master, "T").await, ALL, "byte {byte} of {message}");
         assert_eq!(found(&master, ALL[message]).await, [ALL[message]]);
         assert_eq!(damaged_parts(&master), 0);
+        assert_slave_keeps(&set.slave, &master, set.places[2].end);
         set.slave.stop().await;
         master.stop().await;
     }
 }
 
-/// Sends a fourth message whose body has the zeros of an incomplete write. Then kills the master, and damages that record.
+/// It has the zeros of an incomplete write.
+fn doubtful_body() -> String {
+    format!("fourth{}", "\0".repeat(100))
+}
+
+/// Sends [`doubtful_body`]. Then kills the master, and damages that record.
 async fn killed_with_doubtful_end(master: Harness, slave: &Harness) -> TemporaryFolder {
     // Neither the checkpoint nor the queue of this copy knows the message.
     let folder = master.copy_of_store();
-    master.send("T", &[], &"\0".repeat(100)).await;
+    master.send("T", &[], &doubtful_body()).await;
     let at = newest(&master, "T").await.start;
     has_all(slave, &master).await;
     std::fs::copy(
@@ -195,19 +211,42 @@ async fn a_master_copies_a_damaged_last_message_that_looks_like_an_incomplete_wr
     let set = Set::start().await;
     let folder = killed_with_doubtful_end(set.master, &set.slave).await;
     let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
-    assert_eq!(texts(&master, "T").await[ALL.len()..], ["\0".repeat(100)]);
+    assert_eq!(texts(&master, "T").await[ALL.len()..], [doubtful_body()]);
+    // A slave that cuts its log would wait for a restart instead.
+    master.send("T", &[], "fifth").await;
+    has_all(&set.slave, &master).await;
     set.slave.stop().await;
     master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_may_follow_knows_that_it_lacks_such_a_message() {
+async fn a_member_that_starts_as_slave_copies_such_a_message_and_stays_intact() {
     let set = Set::start().await;
     let folder = killed_with_doubtful_end(set.master, &set.slave).await;
     let member = Harness::start_in(folder, &[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
-    assert!(!member.broker.store.log_store().epochs().unwrap().intact);
+    let log = std::fs::read(log_file(member.folder.path(), 0)).unwrap();
+    assert!(
+        log.windows(doubtful_body().len())
+            .any(|bytes| bytes == doubtful_body().as_bytes())
+    );
+    assert!(member.broker.store.log_store().epochs().unwrap().intact);
     set.slave.stop().await;
     member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incomplete_write_is_not_replaced_by_the_record_of_a_later_master() {
+    let set = Set::start().await;
+    let folder = killed(set.master).await;
+    let at = end(&set.slave);
+    overwrite(folder.path(), at, &1_000_i32.to_be_bytes());
+    assert_eq!(elect(&set.slave, true).await.code, 0);
+    set.slave.send("T", &[], "fourth").await;
+    let old = Harness::start_in(folder, &[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
+    assert!(old.broker.store.log_store().report().end.get() <= at);
+    has_all(&old, &set.slave).await;
+    old.stop().await;
+    set.slave.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -235,6 +274,7 @@ async fn a_master_copies_lost_files_from_its_slave() {
         let messages = master.messages("Other", offset).await;
         assert_eq!(messages[0].queue_offset(), offset);
     }
+    assert_slave_keeps(&set.slave, &master, last);
     set.slave.stop().await;
     master.stop().await;
 }
@@ -269,6 +309,7 @@ async fn a_damaged_master_refuses_each_start_until_its_slave_is_back() {
         let slave = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;
         let master = Harness::start_in(folder, &settings).await;
         assert_eq!(consume(&master).await, ALL);
+        assert_slave_keeps(&slave, &master, set.places[2].end);
         slave.stop().await;
         master.stop().await;
     }

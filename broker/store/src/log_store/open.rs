@@ -280,7 +280,8 @@ fn start(
         scanned.queues,
     );
     mark_running(&*disk, &root)?;
-    if epochs.content().is_some() {
+    let epochs_before_start = epochs.content();
+    if epochs_before_start.is_some() {
         epochs.update(|content| {
             // The log is cut. The next start must not cut the messages that are appended from now on.
             content.cut = None;
@@ -310,6 +311,7 @@ fn start(
         damage: Arc::new(damage),
         unrepaired,
         epochs,
+        epochs_before_start,
         counters,
         report: scanned.report,
         next_file_timeout: Duration::from_millis(config.next_file_timeout_ms),

@@ -6,6 +6,7 @@
 //! | `unreadable` | damage that a reader has found. The queues are right, so it is repaired while the store is open |
 //! | `sound` | finds the sound records beside damage |
 
+pub(crate) mod end;
 pub(crate) mod sound;
 pub(crate) mod unreadable;
 pub(crate) mod unrepaired;

@@ -16,8 +16,7 @@ use crate::commit_log::scanner::LogScanner;
 use crate::damage::{DamagedRange, has_unwritten_parts, read_all, replace_file};
 use crate::error::StoreError;
 use crate::io::Disk;
-use crate::recovery::scan::{CUT_HERE, Scan, Scanned};
-use crate::store::Store;
+use crate::recovery::scan::{Scan, Scanned};
 
 /// So many bytes of a damaged part are searched for signs of an incomplete write. No record is longer.
 const SEARCHED: i64 = 20 << 20;
@@ -62,17 +61,6 @@ impl Unrepaired {
         self.parts.lock().clone()
     }
 
-    /// Notes a part at the end of the log that has turned out to be damaged; see [`incomplete_write`].
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn add_cut_off(&self, part: Range<i64>) -> Result<(), StoreError> {
-        let mut parts = self.parts();
-        parts.push(part);
-        assert!(parts.is_sorted_by_key(|part| part.start));
-        self.set(parts)
-    }
-
     /// Stops waiting for a repair of this part.
     ///
     /// # Errors
@@ -99,20 +87,6 @@ impl Unrepaired {
 fn parse(line: &str) -> Option<Range<i64>> {
     let (from, to) = line.split_once('\t')?;
     Some(from.parse().ok()?..to.parse().ok()?)
-}
-
-/// The offset at which this start has cut off what it took for an incomplete write. A damaged record can look the same.
-#[must_use]
-pub fn incomplete_write(store: &Store) -> Option<i64> {
-    let log_store = store.log_store();
-    let cut = log_store.report().cut.as_ref()?;
-    let at = cut.at.get();
-    let is_damage = log_store
-        .unrepaired
-        .parts()
-        .iter()
-        .any(|part| part.start >= at);
-    (!is_damage && cut.reason != CUT_HERE).then_some(at)
 }
 
 /// Tells damage from the writes that a crash has left incomplete. Needs the files as they were before recovery cut them.
