@@ -158,6 +158,17 @@ struct LastMaster {
     address: Option<String>,
 }
 
+impl LastMaster {
+    fn read(path: &Path) -> Self {
+        let saved = std::fs::read(path).unwrap_or_default();
+        let saved = PropertiesFile::parse(&saved).unwrap_or_default();
+        Self {
+            role: role_in(&saved),
+            address: saved.get("masterAddr").map(str::to_owned),
+        }
+    }
+}
+
 /// The files, and their content.
 #[derive(Debug)]
 pub(crate) struct RoleFiles {
@@ -175,6 +186,7 @@ pub(crate) struct RoleFiles {
 
 impl RoleFiles {
     /// Loads the assigned role, if any. A member of a set that elects its master discards it.
+    /// `keys` must still have the configured role, because the file is removed if it says the same.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
@@ -198,13 +210,8 @@ impl RoleFiles {
             Err(source) => return Err(RoleError::Read { path, source }),
         };
         let master_path = keys.store.store_path_root_dir.join(MASTER_FILE);
-        let saved = std::fs::read(&master_path).unwrap_or_default();
-        let saved = PropertiesFile::parse(&saved).unwrap_or_default();
         let role = Self {
-            last_master: Mutex::new(LastMaster {
-                role: role_in(&saved),
-                address: saved.get("masterAddr").map(str::to_owned),
-            }),
+            last_master: Mutex::new(LastMaster::read(&master_path)),
             master_path,
             set_path: keys.store.store_path_root_dir.join(SET_FILE),
             set_noted: Once::new(),
@@ -317,6 +324,11 @@ impl RoleFiles {
     /// The address of the master that this slave copied last. Name servers forget it when that master is lost.
     pub(crate) fn last_master(&self) -> Option<String> {
         self.last_master.lock().address.clone()
+    }
+
+    /// As [`Self::last_master`], for the store in `root`. Changes no file.
+    pub(crate) fn last_master_in(root: &Path) -> Option<String> {
+        LastMaster::read(&root.join(MASTER_FILE)).address
     }
 
     /// The `brokerRole` after a promotion: the configured one, or else that of the last master.

@@ -56,6 +56,7 @@ impl Opener<'_> {
     /// Opens the store for a broker that starts.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
         let opened = self.open_mended()?;
+        self.leave_end_to_replication(&opened)?;
         let keys = self.keys;
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
@@ -114,13 +115,11 @@ impl Opener<'_> {
             opened = self.reopen_with(opened, &patches)?;
             tried = gaps;
         }
-        self.leave_end_to_replication(&opened)?;
         Ok(opened)
     }
 
     fn members<'s>(&'s self, store: &'s Store) -> Members<'s> {
-        let role_files = RoleFiles::open(self.keys).ok();
-        let last_master = role_files.and_then(|files| files.last_master());
+        let last_master = RoleFiles::last_master_in(&self.keys.store.store_path_root_dir);
         let members = Members::find(self.keys, self.peers, store, None, last_master);
         Handle::current().block_on(members)
     }

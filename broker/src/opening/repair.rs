@@ -48,7 +48,15 @@ pub(crate) fn repair_in(
     };
     let opened = opener.open_mended()?;
     let gaps = opened.journal.gaps();
-    let lines = if gaps.is_empty() {
+    let unrepaired = internal::unrepaired(&opened.store);
+    let lines = if gaps.is_empty()
+        && let Some(part) = unrepaired.first()
+    {
+        Ok(vec![format!(
+            "The journal is whole, but messages are damaged at offset {}. Start the other members and then this broker, which asks them for a copy.",
+            part.start
+        )])
+    } else if gaps.is_empty() {
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
@@ -65,9 +73,11 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
-        let unrepaired = internal::unrepaired(&opened.store);
         for part in unrepaired.parts() {
             if gaps.iter().any(|gap| part.contains(&gap.at)) {
+                if part.start >= opened.store.log().max_offset().get() {
+                    opener.leave_end_to_replication(&opened)?;
+                }
                 unrepaired.remove(&part)?;
             }
         }

@@ -17,7 +17,7 @@ const MOST_BESIDE_BODY: i64 = 128 << 10;
 impl Opener<'_> {
     /// Another member's copy of an incomplete last record. Nobody is waited for, because any kill can leave such a record.
     pub(super) fn copy_of_incomplete_write(&self, store: &Store) -> Option<Patch> {
-        let IncompleteWrite { at, epoch } = IncompleteWrite::of(store)?;
+        let IncompleteWrite { at, epoch } = IncompleteWrite::of(store, self.store_config.role)?;
         let first_record_len = |patch: &Patch| match check(&patch.bytes, VerifyBody::Crc) {
             Verdict::Whole(record) if record.physical_offset() == at => Some(record.size()),
             _ => None,

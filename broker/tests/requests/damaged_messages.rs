@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use minimq_broker::internal::repair_journal;
 use minimq_broker::{Broker, Environment};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
@@ -151,6 +152,13 @@ fn assert_slave_keeps(slave: &Harness, master: &Harness, up_to: i64) {
     assert_eq!(common, Some(up_to));
 }
 
+async fn assert_start_is_refused(folder: &TemporaryFolder, settings: &[&str]) {
+    let local = Harness::configure(Environment::default(), folder, settings);
+    let started = Broker::start_in(local.keys.config(), local.environment).await;
+    let refusal = started.err().unwrap().to_string();
+    assert!(refusal.contains(SKIP), "{refusal}");
+}
+
 async fn until_it_names_the_remedy(broker: &Harness) {
     until_async("the report of the damage", async || {
         trouble(broker)
@@ -260,6 +268,46 @@ async fn a_master_waits_for_no_slave_after_what_looks_like_an_incomplete_write()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_start_does_not_forget_what_looks_like_an_incomplete_write() {
+    let set = Set::start().await;
+    let settings = [FILES, &set.name_server];
+    let folder = killed_with_doubtful_end(set.master, &set.slave).await;
+    overwrite(folder.path(), set.places[1].start + BODY, b"?");
+    let store_of_slave = killed(set.slave).await;
+    assert_start_is_refused(&folder, &settings).await;
+    let slave = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;
+    let master = Harness::start_in(folder, &settings).await;
+    assert_eq!(texts(&master, "T").await[ALL.len()..], [doubtful_body()]);
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_keeps_the_role_that_a_promotion_has_assigned() {
+    let set = Set::start().await;
+    assert_eq!(elect(&set.slave, false).await.code, 0);
+    let promoted = restart_with_damage(set.slave, set.places[1].start + BODY).await;
+    let promoted = promoted.restart().await;
+    assert!(!promoted.broker.config.get().is_slave());
+    set.master.stop().await;
+    promoted.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_of_the_journal_does_not_give_up_a_damaged_last_message() {
+    let set = Set::start().await;
+    let settings = [FILES, &set.name_server];
+    let folder = killed(set.master).await;
+    overwrite(folder.path(), set.places[2].start + BODY, b"?");
+    let local = Harness::configure(Environment::default(), &folder, &settings);
+    tokio::task::block_in_place(|| repair_journal(&local.keys.config().to_arc())).unwrap();
+    let master = Harness::start_in(folder, &settings).await;
+    assert_eq!(texts(&master, "T").await, ALL);
+    set.slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_copies_lost_files_from_its_slave() {
     let set = Set::start().await.aged().await;
     has_all(&set.slave, &set.master).await;
@@ -300,10 +348,7 @@ async fn a_damaged_master_refuses_each_start_until_its_slave_is_back() {
         overwrite(folder.path(), set.places[message].start + BODY, b"?");
         let empty_slave = Harness::start(&[settings, NEW_SLAVE].concat()).await;
         for _ in 0..2 {
-            let local = Harness::configure(Environment::default(), &folder, &settings);
-            let started = Broker::start_in(local.keys.config(), local.environment).await;
-            let refusal = started.err().unwrap().to_string();
-            assert!(refusal.contains(SKIP), "{refusal}");
+            assert_start_is_refused(&folder, &settings).await;
         }
         empty_slave.stop().await;
         let slave = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
-use minimq_remoting::internal::Dialer;
-use minimq_remoting::internal::Listener;
+use minimq_remoting::internal::{Dialer, Listener};
 use minimq_remoting::{Client, ClientConfig, NoServerRequests, TlsError, grpc_client, listen};
 use tokio_util::task::TaskTracker;
 

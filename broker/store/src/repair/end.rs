@@ -1,5 +1,6 @@
 //! What a start needs to put back the end of a replicated log.
 
+use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::recovery::scan::CUT_HERE;
 use crate::store::Store;
@@ -14,17 +15,22 @@ pub struct IncompleteWrite {
 }
 
 impl IncompleteWrite {
-    /// The one that this start has found, unless the store is known to lack messages anyway.
+    /// The one at the end of the log, if there may be one, unless the store is known to lack messages anyway.
     #[must_use]
-    pub fn of(store: &Store) -> Option<Self> {
+    pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
-        let cut = log_store.report().cut.as_ref()?;
+        let report = log_store.report();
         let epochs = log_store.epochs_before_start.as_ref()?;
-        let at = cut.at.get();
-        let epoch = epochs.last_epoch(cut.at.plus(1));
+        let at = report.end.get();
+        let epoch = epochs.last_epoch(report.end.plus(1));
         let unrepaired = log_store.unrepaired.parts();
         let lacks_messages = !epochs.intact || unrepaired.iter().any(|part| part.start >= at);
-        (epoch > 0 && !lacks_messages && cut.reason != CUT_HERE).then_some(Self { at, epoch })
+        let is_possible = match &report.cut {
+            Some(cut) => cut.reason != CUT_HERE,
+            // An earlier start may have cut it off, and was then refused for other damage.
+            None => role == StoreRole::Master && !report.clean && !unrepaired.is_empty(),
+        };
+        (is_possible && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `unrepaired` | damage that a start has found. The queues were built without it, so its repair takes another start |
 //! | `unreadable` | damage that a reader has found. The queues are right, so it is repaired while the store is open |
+//! | `end` | an incomplete last record, and the epoch of a repaired end |
 //! | `sound` | finds the sound records beside damage |
 
 pub(crate) mod end;
