@@ -177,6 +177,9 @@ pub(crate) trait Peers: Send + Sync {
     /// Where another broker's log begins and ends.
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>>;
 
+    /// The epoch of the last record in another broker's log, if it tells one.
+    fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
+
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
 }

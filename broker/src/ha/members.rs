@@ -127,11 +127,8 @@ impl<'a> Members<'a> {
     pub(crate) async fn keep_those_in_epoch(&mut self, epoch: i64) {
         let peers = self.peers;
         let if_in_epoch = async |address: String| {
-            let figures = peers
-                .runtime_info(Target::new(&address, TIMEOUT))
-                .await
-                .ok()?;
-            (figures.get("commitLogEpoch")?.parse() == Ok(epoch)).then_some(address)
+            let theirs = peers.log_epoch(Target::new(&address, TIMEOUT)).await.ok()?;
+            (theirs == Some(epoch)).then_some(address)
         };
         let answers = join_all(self.addresses.iter().cloned().map(if_in_epoch)).await;
         self.addresses = answers.into_iter().flatten().collect();

@@ -468,6 +468,14 @@ impl Peers for SimulatedPeers {
         at_once(broker.map(|broker| broker.store.log().min_offset().get().max(0)..broker.log.end()))
     }
 
+    fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
+        let broker = self.broker_at(broker.address).ok_or_else(no_answer);
+        at_once(broker.map(|broker| {
+            let epochs = broker.store.log_store().epochs()?;
+            Some(epochs.last_epoch(broker.store.log().max_offset()))
+        }))
+    }
+
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
         let broker = self.broker_at(broker.address);
         let bytes = broker.and_then(|broker| read_bytes(&broker.store, range).ok()?);

@@ -394,6 +394,16 @@ impl Peers for RemotePeers {
         })
     }
 
+    fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
+        let figures = self.runtime_info(broker);
+        Box::pin(async move {
+            Ok(figures
+                .await?
+                .get("commitLogEpoch")
+                .and_then(|epoch| epoch.parse().ok()))
+        })
+    }
+
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
         let header = ReadLogRequest {
             offset: range.start,
