@@ -1,7 +1,6 @@
 //! Builds a broker from the bottom up, and gives each service the parts that it uses. It opens no socket and starts no task.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use minimq_archive::Place;
 use minimq_common::acl::AccessControl;
@@ -16,16 +15,16 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
+use crate::base::{Identity, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::{BrokerConfig, WhenAlone};
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
-use crate::consume::positions::{Losses, NewQueues, NewSets, Positions, Rewinds};
+use crate::consume::positions::Positions;
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
-use crate::consume::receive::{Receives, Workers};
-use crate::consume::retries::{RecentLetters, Retries};
+use crate::consume::receive::Receives;
+use crate::consume::retries::Retries;
 use crate::dedup::Dedup;
 use crate::ha::{Forwarding, Replication, Role, RoleFiles, SetUsers};
 use crate::log::Log;
@@ -38,9 +37,10 @@ use crate::registration::Registrar;
 use crate::requests::outgoing::{ConnectedFilterServers, ConnectedProducers, RemotePeers};
 use crate::retention::Retention;
 use crate::services::{Broker, CopiesWaiting};
+use crate::state::Tables;
 use crate::statistics::Stats;
 use crate::transaction::{Asker, Producers, Transactions};
-use crate::waiting::{Timers, Waiting, Waits};
+use crate::waiting::Waiting;
 
 /// What a broker is built from.
 pub(crate) struct Parts {
@@ -63,6 +63,16 @@ pub(crate) struct Others {
     pub(crate) peers: Option<Arc<dyn Peers>>,
     pub(crate) producers: Option<Arc<dyn Producers>>,
     pub(crate) filter_runner: Option<Arc<dyn FilterRunner>>,
+}
+
+/// Makes a service. It gets a clone of each variable that it `uses`, and the default of each field that `starts_empty`.
+macro_rules! service {
+    ($name:ident { uses [$($part:ident),*], starts_empty [$($empty:ident),*], $($fields:tt)* }) => {
+        service!($name { uses [$($part),*], $($empty: Default::default(),)* $($fields)* })
+    };
+    ($name:ident { uses [$($part:ident),*], $($fields:tt)* }) => {
+        Arc::new($name { $($part: $part.clone(),)* $($fields)* })
+    };
 }
 
 pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
@@ -107,6 +117,17 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         journal,
     ));
     let tables = log.tables();
+    let Tables {
+        topics,
+        groups,
+        offsets,
+        delay,
+        locks,
+        floors,
+        deployed,
+        archived,
+        ..
+    } = tables;
     let newest_epoch = store
         .log_store()
         .epochs()
@@ -127,16 +148,13 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         .peers
         .unwrap_or_else(|| Arc::new(RemotePeers(client.clone())));
     let producers = others.producers.unwrap_or_else(|| {
-        Arc::new(ConnectedProducers {
-            identity: identity.clone(),
-            clients: clients.clone(),
-            asker: asker.clone(),
+        service!(ConnectedProducers {
+            uses [identity, clients, asker],
         })
     });
     let runner = others.filter_runner.unwrap_or_else(|| {
-        Arc::new(ConnectedFilterServers {
-            filter_servers: filter_servers.clone(),
-            stopping: stopping.clone(),
+        service!(ConnectedFilterServers {
+            uses [filter_servers, stopping],
         })
     });
 
@@ -148,34 +166,15 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         stopping.clone(),
     ));
     minimq_store::internal::attach_archive(&store, archive_reads.clone());
-    let metadata = Arc::new(Metadata {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        stats: stats.clone(),
-        registration: registration.clone(),
+    let metadata = service!(Metadata {
+        uses [config, identity, clock, log, topics, groups, stats, registration],
+        starts_empty [lacks_system_items, group_deleted_ms, inherited_end],
         has_archive: archive_place.is_some(),
-        lacks_system_items: AtomicBool::new(false),
-        group_deleted_ms: Default::default(),
-        inherited_end: AtomicI64::new(0),
     });
-    let waiting = Arc::new(Waiting {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        delay: tables.delay.clone(),
-        delay_levels: delay_levels.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        stopping: stopping.clone(),
-        timers: Timers::default(),
-        waits: Waits::default(),
+    let waiting = service!(Waiting {
+        uses [config, identity, clock, store, log, topics, delay, delay_levels, stats, metadata,
+            stopping],
+        starts_empty [timers, waits],
     });
     let dedup = Arc::new(Dedup::new(
         clock.clone(),
@@ -184,281 +183,96 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         slaves.clone(),
         waiting.clone(),
     ));
-    let transactions = Arc::new(Transactions {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
+    let transactions = service!(Transactions {
+        uses [config, identity, clock, store, log, offsets, delay_levels, stats, metadata, waiting,
+            stopping],
+        starts_empty [unasked],
         started_ms,
-        store: store.clone(),
-        log: log.clone(),
-        offsets: tables.offsets.clone(),
-        delay_levels: delay_levels.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        waiting: waiting.clone(),
         producers,
         repeats: dedup.clone(),
-        unasked: Default::default(),
-        stopping: stopping.clone(),
     });
-    let sends = Arc::new(Sends {
+    let sends = service!(Sends {
+        uses [identity, clock, store, log, topics, delay_levels, stats, metadata, waiting],
         dedup,
-        identity: identity.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        delay_levels: delay_levels.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        waiting: waiting.clone(),
     });
-    let locking = Arc::new(Locking {
-        identity: identity.clone(),
-        metadata: metadata.clone(),
-        config: config.clone(),
-        clock: clock.clone(),
-        log: log.clone(),
-        locks: tables.locks.clone(),
+    let locking = service!(Locking {
+        uses [identity, metadata, config, clock, log, locks],
     });
-    let positions = Arc::new(Positions {
-        config: config.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        offsets: tables.offsets.clone(),
-        clients: clients.clone(),
-        stats: stats.clone(),
+    let positions = service!(Positions {
+        uses [config, clock, store, log, topics, groups, offsets, clients, stats],
+        starts_empty [rewinds, new_queues, new_sets, losses],
         is_master_away: master.watch_away(),
-        rewinds: Rewinds::default(),
-        new_queues: NewQueues::default(),
-        new_sets: NewSets::default(),
-        losses: Losses::default(),
     });
-    let retention = Arc::new(Retention {
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        floors: tables.floors.clone(),
-        metadata: metadata.clone(),
-        positions: positions.clone(),
-        stopping: stopping.clone(),
-        rounds: Mutex::default(),
+    let retention = service!(Retention {
+        uses [clock, store, log, topics, floors, metadata, positions, stopping],
+        starts_empty [rounds],
     });
-    let retries = Arc::new(Retries {
-        config: config.clone(),
-        identity: identity.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        archive_reads: archive_reads.clone(),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        offsets: tables.offsets.clone(),
-        delay_levels: delay_levels.clone(),
-        clients: clients.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        dead_letter_lock: Mutex::default(),
-        recent_letters: RecentLetters::default(),
+    let retries = service!(Retries {
+        uses [config, identity, store, log, archive_reads, topics, groups, offsets, delay_levels,
+            clients, stats, metadata],
+        starts_empty [dead_letter_lock, recent_letters],
     });
-    let filters = Arc::new(Filters {
-        late_calls: Default::default(),
-        config: config.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        deployed: tables.deployed.clone(),
-        missing: Default::default(),
-        retries: retries.clone(),
+    let filters = service!(Filters {
+        uses [config, clock, store, log, topics, deployed, retries],
+        starts_empty [late_calls, missing],
         runner,
     });
-    let pulls = Arc::new(Pulls {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        archive_reads: archive_reads.clone(),
-        offsets: tables.offsets.clone(),
+    let pulls = service!(Pulls {
+        uses [config, identity, clock, store, log, archive_reads, offsets, clients, stats, metadata,
+            positions, filters, held, quotas, pending_requests, old_reads, stopping, tasks],
+        starts_empty [held_by_archive, held_by_quotas, journal_applied],
         registered_filters: tables.filters.clone(),
-        clients: clients.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        positions: positions.clone(),
-        filters: filters.clone(),
-        held: held.clone(),
-        quotas: quotas.clone(),
-        held_by_archive: AtomicUsize::new(0),
-        held_by_quotas: AtomicUsize::new(0),
-        pending_requests: pending_requests.clone(),
-        old_reads: old_reads.clone(),
-        stopping: stopping.clone(),
-        tasks: tasks.clone(),
-        journal_applied: AtomicI64::new(0),
     });
-    let receives = Arc::new(Receives {
-        config: config.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        archive_reads: archive_reads.clone(),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        offsets: tables.offsets.clone(),
-        delay_levels: delay_levels.clone(),
-        clients: clients.clone(),
-        stats: stats.clone(),
-        metadata: metadata.clone(),
-        positions: positions.clone(),
-        retries: retries.clone(),
-        filters: filters.clone(),
-        stopping: stopping.clone(),
-        quotas: quotas.clone(),
-        workers: Workers::default(),
+    let receives = service!(Receives {
+        uses [config, clock, store, log, archive_reads, topics, groups, offsets, delay_levels,
+            clients, stats, metadata, positions, retries, filters, stopping, quotas],
+        starts_empty [workers],
     });
-    let archiver = Arc::new(Archiver {
-        config: config.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        archived: tables.archived.clone(),
+    let archiver = service!(Archiver {
+        uses [config, clock, store, log, archived, stopping],
+        starts_empty [turn, notes, findings],
         place: archive_place,
-        stopping: stopping.clone(),
-        turn: Default::default(),
         reads: archive_reads.clone(),
-        notes: Default::default(),
-        findings: Mutex::default(),
     });
-    let replication = Arc::new(Replication {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
+    let replication = service!(Replication {
+        uses [config, identity, clock, store, log, topics, groups, offsets, delay, slaves, master,
+            role, forwarding, registration, metadata, waiting, positions, peers, account, access,
+            stopping, start_again, tasks],
+        starts_empty [repair_trouble],
         timings,
-        store: store.clone(),
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        offsets: tables.offsets.clone(),
-        delay: tables.delay.clone(),
-        slaves: slaves.clone(),
-        master: master.clone(),
-        role: role.clone(),
-        forwarding: forwarding.clone(),
-        registration: registration.clone(),
-        metadata: metadata.clone(),
-        waiting: waiting.clone(),
-        positions: positions.clone(),
-        peers: peers.clone(),
-        account: account.clone(),
-        access: access.clone(),
         users: SetUsers::open(access.as_ref(), &log, &keys),
-        repair_trouble: Mutex::default(),
-        stopping: stopping.clone(),
-        start_again: start_again.clone(),
-        tasks: tasks.clone(),
     });
-    let registrar = Arc::new(Registrar {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
+    let registrar = service!(Registrar {
+        uses [config, identity, clock, log, topics, filter_servers, registration, role, master,
+            peers, client, settings_changed, stopping, tasks],
+        starts_empty [registering],
         started_ms,
         timings,
-        log: log.clone(),
-        topics: tables.topics.clone(),
-        filter_servers: filter_servers.clone(),
-        registration: registration.clone(),
-        role: role.clone(),
-        master: master.clone(),
-        peers: peers.clone(),
-        client: client.clone(),
-        settings_changed: settings_changed.clone(),
-        stopping: stopping.clone(),
-        tasks: tasks.clone(),
-        registering: tokio::sync::Mutex::default(),
     });
-    let catalog = Arc::new(Catalog {
-        config: config.clone(),
-        identity: identity.clone(),
-        clock: clock.clone(),
-        store: store.clone(),
-        log: log.clone(),
-        metadata: metadata.clone(),
-        positions: positions.clone(),
-        pulls: pulls.clone(),
-        filters: filters.clone(),
-        quotas: quotas.clone(),
-        replication: replication.clone(),
-        peers: peers.clone(),
-        access: access.clone(),
-        stopping: stopping.clone(),
-        name_servers: CatalogClient::new(peers.name_servers(config.clone()), &identity.cluster)
-            .needs_access_control(access.is_some()),
-        turn: Default::default(),
-        view: Mutex::default(),
-        rounds: Default::default(),
+    let name_servers = CatalogClient::new(peers.name_servers(config.clone()), &identity.cluster)
+        .needs_access_control(access.is_some());
+    let catalog = service!(Catalog {
+        uses [config, identity, clock, store, log, metadata, positions, pulls, filters, quotas,
+            replication, peers, access, stopping],
+        starts_empty [turn, view, rounds],
+        name_servers,
     });
 
-    Arc::new(Broker {
+    service!(Broker {
+        uses [topics, groups, offsets, locks, delay, deployed, pending_requests, config, clock,
+            store, forwarding, clients, held, old_reads, delay_levels, asker, stats, access,
+            filter_servers, slaves, master, role, registration, account, client, settings_changed,
+            stopping, start_again, tasks, log, metadata, waiting, transactions, sends, quotas,
+            locking, positions, retention, archiver, archive_reads, retries, filters, pulls,
+            receives, replication, registrar, catalog],
+        starts_empty [notices, has_worked],
         identity: Identity::clone(&identity),
-        topics: tables.topics.clone(),
-        groups: tables.groups.clone(),
-        offsets: tables.offsets.clone(),
-        locks: tables.locks.clone(),
-        delay: tables.delay.clone(),
-        deployed: tables.deployed.clone(),
         registered_filters: tables.filters.clone(),
-        notices: Arc::default(),
-        has_worked: AtomicBool::new(false),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-        pending_requests,
         peer_turns: PeerTurns::new(keys.admin_concurrency),
         proxy: std::sync::OnceLock::new(),
-        config,
-        clock,
         timings,
         started_ms,
-        store,
-        forwarding,
-        clients,
-        held,
-        old_reads,
-        delay_levels,
-        asker,
-        stats,
-        access,
-        filter_servers,
-        slaves,
-        master,
-        role,
-        registration,
-        account,
-        client,
-        settings_changed,
-        stopping,
-        start_again,
-        tasks,
-        log,
-        metadata,
-        waiting,
-        transactions,
-        sends,
-        quotas,
-        locking,
-        positions,
-        retention,
-        archiver,
-        archive_reads,
-        retries,
-        filters,
-        pulls,
-        receives,
-        replication,
-        registrar,
-        catalog,
     })
 }
