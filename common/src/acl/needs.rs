@@ -2,6 +2,7 @@
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;
+use minimq_protocol::internal::request_traits::Trait;
 use smallvec::SmallVec;
 
 use super::level::Level;
@@ -474,41 +475,4 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
 
 /// Codes of a broker that change what all its clients share, or show all their messages. They need an admin account. 4.9.8 has only 17, 25, 200,
 /// 207 and 215 here; it leaves 50 to 53 open, so any account can make itself admin.
-pub const BROKER_ADMIN_CODES: &[i32] = &[
-    request::UPDATE_AND_CREATE_TOPIC,
-    request::UPDATE_AND_CREATE_TOPIC_LIST,
-    request::UPDATE_BROKER_CONFIG,
-    request::UPDATE_AND_CREATE_ACL_CONFIG,
-    request::DELETE_ACL_CONFIG,
-    request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
-    request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
-    request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
-    request::DELETE_SUBSCRIPTIONGROUP,
-    request::DELETE_TOPIC_IN_BROKER,
-    request::INVOKE_BROKER_TO_RESET_OFFSET,
-    request::REGISTER_FILTER_SERVER,
-    request::CLEAN_EXPIRED_CONSUMEQUEUE,
-    request::CLONE_GROUP_OFFSET,
-    request::CLEAN_UNUSED_TOPIC,
-    request::RESUME_CHECK_HALF_MESSAGE,
-    request::DELETE_EXPIRED_COMMITLOG,
-    request::ELECT_MASTER,
-    request::HAND_OVER,
-    request::MOVE_QUEUE_OFFSET,
-    request::SET_MESSAGE_REQUEST_MODE,
-    request::UPDATE_ACCOUNT_QUOTA,
-    request::DEPLOY_FILTER,
-    request::DELETE_FILTER,
-    request::ATTACH_FILTER,
-    request::DETACH_FILTER,
-    request::BEGIN_BACKUP,
-    request::READ_LOG,
-    request::BACK_UP_USERS,
-    request::GET_SET_SETTINGS,
-    request::JOIN_CATALOG,
-    request::PURGE_TOPIC,
-    request::VERIFY_ARCHIVE,
-    request::ADOPT_ARCHIVE,
-    request::FIND_ARCHIVE_ORPHANS,
-    request::RECOVER_EXPIRED_MESSAGES,
-];
+pub const BROKER_ADMIN_CODES: &[i32] = &Trait::Admin.codes::<{ Trait::Admin.count() }>();

@@ -1,9 +1,12 @@
 //! What only the crates of mini-MQ need. No promise covers it.
 
+pub mod attributes;
 pub mod catalog;
 pub mod dedup;
 pub mod health;
+pub mod limits;
 pub mod remains;
+pub mod request_traits;
 pub mod verdicts;
 
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.

@@ -1,0 +1,264 @@
+//! The attributes that topics, groups and accounts may have, and how a request changes them. Brokers and tools share these rules.
+
+use std::ops::RangeInclusive;
+
+use super::dedup::WINDOW_ATTRIBUTE;
+use crate::body::Attributes;
+
+/// One attribute.
+pub struct Attribute {
+    /// Its name.
+    pub key: &'static str,
+    values: Values,
+    /// It cannot be removed once it is set.
+    is_fixed: bool,
+}
+
+/// The values that brokers honour.
+enum Values {
+    OneOf(&'static [&'static str]),
+    Number {
+        range: RangeInclusive<i64>,
+        unit: &'static str,
+    },
+}
+
+/// For how long the topic recognises a message that is sent again.
+pub const DEDUP_WINDOW: Attribute = Attribute::number(WINDOW_ATTRIBUTE, 1..=7 * 86_400, "seconds");
+/// How long the topic keeps its messages. As in RocketMQ 5.x, -1 and 0 leave that to the broker.
+pub const RESERVE_TIME: Attribute = Attribute::number("reserve.time", -1..=i64::MAX, "hours");
+/// A quota of a topic's or an account's producers.
+pub const SEND_RATE: Attribute =
+    Attribute::number("send.rate", 1..=i64::MAX, "messages per second");
+/// A quota of a topic's or an account's producers.
+pub const SEND_BYTES: Attribute = Attribute::number("send.bytes", 1..=i64::MAX, "bytes per second");
+/// The quota of a group's or an account's consumers.
+pub const CONSUME_RATE: Attribute =
+    Attribute::number("consume.rate", 1..=i64::MAX, "messages per second");
+/// The share of a group's requests that get the highest priorities first.
+pub const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
+
+const OF_TOPICS: &[Attribute] = &[
+    Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
+    DEDUP_WINDOW,
+    Attribute::one_of(
+        "message.type",
+        &[
+            "NORMAL",
+            "FIFO",
+            "DELAY",
+            "TRANSACTION",
+            "PRIORITY",
+            "MIXED",
+            "UNSPECIFIED",
+        ],
+    ),
+    // In RocketMQ it chooses the layout of the queue files. Our store has one layout.
+    Attribute::one_of("queue.type", &["SimpleCQ", "BatchCQ"]).fixed(),
+    RESERVE_TIME,
+    SEND_BYTES,
+    SEND_RATE,
+];
+
+/// Why an attribute is refused.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages say it")]
+pub enum AttributeError {
+    #[error("the attribute {key} is not supported: {} may have {}", owner.with_article(), owner.keys().join(", "))]
+    Unknown { owner: Owner, key: String },
+    #[error("the attribute {key}={value} is not supported: it may be {}", allowed.join(", "))]
+    UnknownValue {
+        key: &'static str,
+        value: String,
+        allowed: &'static [&'static str],
+    },
+    #[error(
+        "the attribute {key} is {value}, it must be {} (a whole number of {unit})",
+        bounds(range)
+    )]
+    OutOfRange {
+        key: &'static str,
+        value: String,
+        range: RangeInclusive<i64>,
+        unit: &'static str,
+    },
+    #[error("the attribute {0} is named twice")]
+    NamedTwice(String),
+    #[error("the attribute {key} cannot be removed: the {} does not have it", owner.noun())]
+    NotSet { owner: Owner, key: String },
+    #[error("the attribute {0} cannot be removed: it is fixed")]
+    Fixed(String),
+    #[error("the attribute {0} must begin with + or -")]
+    NoSign(String),
+}
+
+fn bounds(range: &RangeInclusive<i64>) -> String {
+    match *range.end() {
+        i64::MAX => format!("{} or more", range.start()),
+        max => format!("from {} to {max}", range.start()),
+    }
+}
+
+impl Attribute {
+    const fn number(key: &'static str, range: RangeInclusive<i64>, unit: &'static str) -> Self {
+        Self {
+            key,
+            values: Values::Number { range, unit },
+            is_fixed: false,
+        }
+    }
+
+    const fn one_of(key: &'static str, values: &'static [&'static str]) -> Self {
+        Self {
+            key,
+            values: Values::OneOf(values),
+            is_fixed: false,
+        }
+    }
+
+    const fn fixed(mut self) -> Self {
+        self.is_fixed = true;
+        self
+    }
+
+    /// The value of this numeric attribute, if it is set.
+    pub fn number_in(&self, attributes: &Option<Attributes>) -> Option<i64> {
+        attributes.as_ref()?.get(self.key)?.parse().ok()
+    }
+
+    fn check(&self, value: &str) -> Result<(), AttributeError> {
+        let key = self.key;
+        match &self.values {
+            Values::OneOf(allowed) if allowed.contains(&value) => Ok(()),
+            Values::OneOf(allowed) => Err(AttributeError::UnknownValue {
+                key,
+                value: value.to_owned(),
+                allowed,
+            }),
+            Values::Number { range, .. }
+                if value.parse().is_ok_and(|number| range.contains(&number)) =>
+            {
+                Ok(())
+            }
+            Values::Number { range, unit } => Err(AttributeError::OutOfRange {
+                key,
+                value: value.to_owned(),
+                range: range.clone(),
+                unit,
+            }),
+        }
+    }
+}
+
+/// What has attributes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Owner {
+    /// A topic.
+    Topic,
+    /// A consumer group.
+    Group,
+    /// An account or user, whose attributes are its quotas.
+    Account,
+}
+
+impl Owner {
+    /// The word for it.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Group => "group",
+            Self::Account => "account",
+        }
+    }
+
+    fn with_article(self) -> String {
+        let article = if self == Self::Account { "an" } else { "a" };
+        format!("{article} {}", self.noun())
+    }
+
+    fn known(self) -> &'static [Attribute] {
+        match self {
+            Self::Topic => OF_TOPICS,
+            Self::Group => &[PRIORITY_FACTOR, CONSUME_RATE],
+            Self::Account => &[CONSUME_RATE, SEND_BYTES, SEND_RATE],
+        }
+    }
+
+    fn keys(self) -> Vec<&'static str> {
+        self.known().iter().map(|attribute| attribute.key).collect()
+    }
+
+    fn find(self, key: &str) -> Option<&'static Attribute> {
+        self.known().iter().find(|attribute| attribute.key == key)
+    }
+
+    /// Checks one attribute.
+    pub fn check(self, key: &str, value: &str) -> Result<(), AttributeError> {
+        let unknown = || AttributeError::Unknown {
+            owner: self,
+            key: key.to_owned(),
+        };
+        self.find(key).ok_or_else(unknown)?.check(value)
+    }
+
+    /// The attributes after these changes, whose keys have signs. Attributes that are not named stay.
+    pub fn changed(
+        self,
+        before: Option<Attributes>,
+        changes: &Attributes,
+    ) -> Result<Option<Attributes>, AttributeError> {
+        let mut attributes = before.unwrap_or_default();
+        for (signed, value) in changes {
+            if let Some(key) = signed.strip_prefix('-') {
+                let key = key.to_owned();
+                if changes.contains_key(&format!("+{key}")) {
+                    return Err(AttributeError::NamedTwice(key));
+                }
+                if attributes.remove(&key).is_none() {
+                    return Err(AttributeError::NotSet { owner: self, key });
+                }
+                if self.find(&key).is_some_and(|known| known.is_fixed) {
+                    return Err(AttributeError::Fixed(key));
+                }
+                continue;
+            }
+            let key = match signed.strip_prefix('+') {
+                Some(key) => key,
+                None if self == Self::Topic => return Err(AttributeError::NoSign(signed.clone())),
+                // Tools write back the settings of a group as they have read them.
+                None => signed,
+            };
+            self.check(key, value)?;
+            attributes.insert(key.to_owned(), value.clone());
+        }
+        Ok(Some(attributes).filter(|all| !all.is_empty()))
+    }
+
+    /// Stock tools repeat a request at every set. So with a catalog, the removal of an attribute that is gone has to succeed.
+    pub fn without_done_removals(
+        self,
+        changes: Option<&Attributes>,
+        present: &Attributes,
+    ) -> Attributes {
+        let mut changes = changes.cloned().unwrap_or_default();
+        for key in self.keys() {
+            if !present.contains_key(key) && !changes.contains_key(&format!("+{key}")) {
+                changes.remove(&format!("-{key}"));
+            }
+        }
+        changes
+    }
+
+    /// Removes the attributes that would be refused, and returns the reasons.
+    pub fn remove_unsupported(self, attributes: &mut Option<Attributes>) -> Vec<AttributeError> {
+        let mut kept = attributes.take().unwrap_or_default();
+        let mut reasons = Vec::new();
+        kept.retain(|key, value| {
+            self.check(key, value)
+                .map_err(|why| reasons.push(why))
+                .is_ok()
+        });
+        *attributes = Some(kept).filter(|all| !all.is_empty());
+        reasons
+    }
+}
