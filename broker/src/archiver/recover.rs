@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use minimq_archive::{Reader, Topic};
 use minimq_protocol::body::{ArchiveRecovery, FullTopic};
+use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 
 use crate::base::Refusal;
-use crate::state::attributes::RESERVE_TIME;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor, own_hours};
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL, write_edits};

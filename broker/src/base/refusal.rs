@@ -7,7 +7,9 @@ use minimq_common::acl::internal::{Denied, USER_REMARK, UserError};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::HeaderError;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::attributes::AttributeError;
 use minimq_protocol::internal::catalog::map;
+use minimq_protocol::internal::limits::SettingError;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store, StoreError};
 
@@ -110,6 +112,18 @@ impl From<UserError> for Refusal {
 impl From<map::Refusal> for Refusal {
     fn from(refusal: map::Refusal) -> Self {
         Self::error(refusal.remark)
+    }
+}
+
+impl From<AttributeError> for Refusal {
+    fn from(error: AttributeError) -> Self {
+        Self::error(error.to_string())
+    }
+}
+
+impl From<SettingError> for Refusal {
+    fn from(error: SettingError) -> Self {
+        Self::error(error.to_string())
     }
 }
 

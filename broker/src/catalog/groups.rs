@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{ConsumeMode, GroupEntry};
 use minimq_protocol::internal::catalog::map::Entry;
 use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
 
 use crate::base::{Refusal, may_block};
 use crate::log::PendingChange;
-use crate::metadata::check_group;
-use crate::state::{Change, group_attributes};
+use crate::state::Change;
 
 use super::apply::Batch;
-use super::topic_changes::without_done_removals;
 use super::topics::refuse_unknown;
 use super::{Catalog, Sender};
 
@@ -38,9 +38,11 @@ impl Catalog {
         };
         let entry: GroupEntry = entry.decode()?;
         let mut group = settings_of(&entry, name)?;
-        let unsupported = group_attributes::remove_unsupported(&mut group.extras).pop();
+        let unsupported = Owner::Group
+            .remove_unsupported(&mut group.extras.attributes)
+            .pop();
         if known.as_ref() != Some(&group) {
-            check_group(&group).map_err(Refusal::error)?;
+            check_group(&group)?;
             if known.is_none() {
                 self.metadata
                     .check_room_for_groups(batch.added_groups + 1)?;
@@ -56,10 +58,7 @@ impl Catalog {
             batch.push(Change::Group(version, group));
         }
         self.apply_modes(name, &entry, batch);
-        unsupported.map_or_else(
-            || refuse_unknown(&entry.unknown()),
-            |why| Err(Refusal::error(why)),
-        )
+        unsupported.map_or_else(|| refuse_unknown(&entry.unknown()), |why| Err(why.into()))
     }
 
     fn apply_modes(&self, group: &str, entry: &GroupEntry, batch: &mut Batch<'_>) {
@@ -113,23 +112,18 @@ impl Catalog {
         groups: Vec<FullGroup>,
         sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
-        groups
-            .iter()
-            .try_for_each(check_group)
-            .map_err(Refusal::error)?;
+        groups.iter().try_for_each(check_group)?;
         let edit = |content: &Content, edits: &mut Edits| {
             sender.check_again()?;
             self.metadata.check_new_groups(&groups)?;
             for mut group in groups.iter().cloned() {
                 let mut entry = self.current_group(content, &group.group_name)?;
                 let before = settings_of(&entry, &group.group_name)?.extras.attributes;
-                let changes = without_done_removals(
+                let changes = Owner::Group.without_done_removals(
                     group.extras.attributes.as_ref(),
                     before.as_ref().unwrap_or(&BTreeMap::new()),
-                    group_attributes::is_known,
                 );
-                group.extras.attributes =
-                    group_attributes::changed(before, &changes).map_err(Refusal::error)?;
+                group.extras.attributes = Owner::Group.changed(before, &changes)?;
                 entry.set_settings(&group);
                 edits.set(&group.group_name, &entry);
             }

@@ -1,6 +1,7 @@
 //! The quotas of accounts in the catalog. Those of topics and groups are among their attributes.
 
 use minimq_protocol::body::Attributes;
+use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::catalog::accounts::QuotaEntry;
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::map::Entry;
@@ -8,7 +9,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::state::{AccountQuotas, Change};
+use crate::state::Change;
 
 use super::Catalog;
 use super::apply::Batch;
@@ -54,8 +55,10 @@ impl Catalog {
         let changed = self.change_journalled(|catalog, edits| {
             check()?;
             let mut quota: QuotaEntry = catalog.get(account)?.unwrap_or_default();
-            quota.attributes = AccountQuotas::changed_repeatably(quota.attributes, changes)
-                .map_err(Refusal::error)?;
+            let changes = Owner::Account.without_done_removals(Some(changes), &quota.attributes);
+            quota.attributes = Owner::Account
+                .changed(Some(quota.attributes), &changes)?
+                .unwrap_or_default();
             if quota == QuotaEntry::default() {
                 edits.remove(Kind::AccountQuota, account);
             } else {

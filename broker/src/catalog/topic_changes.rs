@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::acl::internal::{Level, Rights};
-use minimq_protocol::body::{Attributes, FullTopic, TopicExtras};
+use minimq_protocol::body::{FullTopic, TopicExtras};
+use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::PendingChange;
-use crate::metadata::{Shortening, changes_time, is_of_group};
-use crate::quota::check_topic_quotas;
-use crate::state::attributes::{self, RESERVE_TIME};
+use crate::metadata::{Shortening, change_attributes, changes_time, is_of_group};
 use crate::state::own_hours;
 
 use super::groups::remove_modes;
@@ -109,7 +108,7 @@ impl Catalog {
         routed
     }
 
-    fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
+    pub(crate) fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         for topic in topics {
             self.positions
                 .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
@@ -130,21 +129,14 @@ impl Catalog {
         let name = &wanted.topic_name;
         let exists = known.is_some();
         let mut entry = known.unwrap_or_default();
-        let changes = without_done_removals(
-            wanted.extras.attributes.as_ref(),
-            &entry.attributes,
-            attributes::is_known,
-        );
+        let changes = Owner::Topic
+            .without_done_removals(wanted.extras.attributes.as_ref(), &entry.attributes);
         let before = FullTopic {
             extras: extras_of(&entry),
             base: wanted.base.clone(),
         };
-        let extras = attributes::changed(before.extras.clone(), &changes);
-        let after = FullTopic {
-            extras: extras.map_err(|why| Refusal::error(format!("topic {name}: {why}")))?,
-            base: wanted.base.clone(),
-        };
-        check_topic_quotas(&after)?;
+        let mut after = before.clone();
+        change_attributes(&mut after, &changes)?;
         if changes_time(&changes) {
             let (config, tables) = (self.config.to_arc(), self.log.tables());
             self.metadata
@@ -179,6 +171,9 @@ impl Catalog {
         let (name, placement) = (&wanted.topic_name, Placement::of(wanted));
         take_flags(entry, wanted);
         entry.deleted_at.clear();
+        if sets.is_none() {
+            self.refuse_copied_zero(entry, wanted, content)?;
+        }
         let mut remark = None;
         for set in sets.unwrap_or(std::slice::from_ref(&self.identity.name)) {
             let state = match content.get::<SetEntry>(set)? {
@@ -210,6 +205,28 @@ impl Catalog {
         }
     }
 
+    /// RocketMQ's `updateTopicPerm` sends every master the queue counts of the route's first set. If producers are leaving that set,
+    /// the topic would lose all its write queues.
+    fn refuse_copied_zero(
+        &self,
+        entry: &TopicEntry,
+        wanted: &FullTopic,
+        content: &Content,
+    ) -> Result<(), Refusal> {
+        let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
+        let own = entry.sets.get(&self.identity.name);
+        if wanted.write_queue_nums == 0
+            && own.is_some_and(|own| own.perm != wanted.perm)
+            && (entry.resize.is_some() || entry.sets.keys().any(is_draining))
+        {
+            let (name, perm) = (&wanted.topic_name, wanted.perm);
+            return Err(Refusal::error(format!(
+                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`"
+            )));
+        }
+        Ok(())
+    }
+
     /// A request for this set's table that gives a topic the attributes of its entry.
     fn with_listed_attributes(&self, mut topic: FullTopic) -> FullTopic {
         let entry: TopicEntry = self.copy().get(&topic.topic_name).unwrap_or_default();
@@ -223,11 +240,8 @@ impl Catalog {
             .topics
             .entry(&topic.topic_name)
             .and_then(|known| known.extras.attributes);
-        let mut asked = without_done_removals(
-            topic.extras.attributes.as_ref(),
-            &known.unwrap_or_default(),
-            attributes::is_known,
-        );
+        let mut asked = Owner::Topic
+            .without_done_removals(topic.extras.attributes.as_ref(), &known.unwrap_or_default());
         asked.extend(changes);
         topic.extras.attributes = Some(asked);
         topic
@@ -317,24 +331,6 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
     let mut extras = TopicExtras::default();
     extras.attributes = Some(entry.attributes.clone());
     extras
-}
-
-/// Stock tools repeat a request at every set, so the removal of an attribute that is gone has to succeed.
-pub(super) fn without_done_removals(
-    changes: Option<&Attributes>,
-    present: &Attributes,
-    is_known: fn(&str) -> bool,
-) -> Attributes {
-    let is_named_twice =
-        |key| changes.is_some_and(|changes| changes.contains_key(&format!("+{key}")));
-    let is_done = |key| is_known(key) && !present.contains_key(key) && !is_named_twice(key);
-    let needed = changes
-        .into_iter()
-        .flatten()
-        .filter(|(signed, _)| !signed.strip_prefix('-').is_some_and(is_done));
-    needed
-        .map(|(signed, value)| (signed.clone(), value.clone()))
-        .collect()
 }
 
 /// Before another change of the placements. A resize that only waits to lower the read counts gives way.

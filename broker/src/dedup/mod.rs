@@ -28,12 +28,12 @@ use std::sync::Arc;
 
 use minimq_common::clock::Clock;
 use minimq_protocol::body::TopicExtras;
+use minimq_protocol::internal::attributes::{DEDUP_WINDOW, RESERVE_TIME};
 use minimq_store::Store;
 
 use crate::base::{Mutex, rank};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
-use crate::state::attributes::{DEDUP_WINDOW, RESERVE_TIME};
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};

@@ -3,18 +3,17 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use minimq_protocol::body::{FullGroup, RetryPolicy, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::state::{Change, MAX_QUEUES, group_attributes};
+use crate::state::Change;
 
 use super::Metadata;
 use super::new_groups::check_new_name;
-
-/// Most bytes of the JSON of a group. A list may have larger ones than the journal reads back.
-const MAX_GROUP_LEN: usize = 32 * 1024;
 
 impl Metadata {
     /// Checks all groups before it sets the first. Also returns whether a retry topic has changed.
@@ -23,10 +22,7 @@ impl Metadata {
         mut groups: Vec<FullGroup>,
     ) -> Result<(PendingChange, bool), Refusal> {
         let durability = self.log.begin_change().synced();
-        groups
-            .iter()
-            .try_for_each(check_group)
-            .map_err(Refusal::error)?;
+        groups.iter().try_for_each(check_group)?;
         let mut writer = self.log.writer()?;
         for group in &mut groups {
             let before = self
@@ -34,8 +30,7 @@ impl Metadata {
                 .entry(&group.group_name)
                 .and_then(|known| known.extras.attributes);
             let changes = group.extras.attributes.take().unwrap_or_default();
-            group.extras.attributes =
-                group_attributes::changed(before, &changes).map_err(Refusal::error)?;
+            group.extras.attributes = Owner::Group.changed(before, &changes)?;
         }
         self.check_new_groups(&groups)?;
         let now_ms = self.clock.now_ms();
@@ -81,10 +76,9 @@ impl Metadata {
 
     /// Adds a group with the settings that another broker set has for it, unless it exists by now.
     pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
-        check_group(&group).map_err(Refusal::error)?;
+        check_group(&group)?;
         let attributes = group.extras.attributes.take().unwrap_or_default();
-        group.extras.attributes =
-            group_attributes::changed(None, &attributes).map_err(Refusal::error)?;
+        group.extras.attributes = Owner::Group.changed(None, &attributes)?;
         let name = group.group_name.clone();
         check_new_name(&name).map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;
@@ -136,68 +130,4 @@ impl Metadata {
         }
         Ok(durability.until(writer.end()))
     }
-}
-
-pub(crate) fn check_group(group: &FullGroup) -> Result<(), String> {
-    if group.group_name.is_empty() {
-        return Err("the body is not a consumer group: groupName is missing".to_owned());
-    }
-    if !(0..=MAX_QUEUES).contains(&group.retry_queue_nums) {
-        return Err(format!(
-            "retryQueueNums is {}, a topic has 0 to {MAX_QUEUES} queues",
-            group.retry_queue_nums
-        ));
-    }
-    for (field, value) in [
-        ("retryMaxTimes", i64::from(group.retry_max_times)),
-        ("brokerId", group.broker_id),
-        (
-            "whichBrokerWhenConsumeSlowly",
-            group.which_broker_when_consume_slowly,
-        ),
-    ] {
-        if value < 0 {
-            return Err(format!("{field} is {value}, it must be at least 0"));
-        }
-    }
-    let len = group.to_wire().len();
-    if len > MAX_GROUP_LEN {
-        return Err(format!(
-            "the settings of a group have {len} bytes, at most {MAX_GROUP_LEN} are allowed"
-        ));
-    }
-    let policy = group.extras.group_retry_policy.as_ref();
-    policy
-        .map_or(Ok(()), check_policy)
-        .map_err(|why| format!("groupRetryPolicy: {why}"))
-}
-
-fn check_policy(policy: &RetryPolicy) -> Result<(), String> {
-    if let Some(kind) = policy
-        .kind
-        .as_deref()
-        .filter(|kind| !["CUSTOMIZED", "EXPONENTIAL"].contains(kind))
-    {
-        return Err(format!(
-            "type is {kind}, it must be CUSTOMIZED or EXPONENTIAL"
-        ));
-    }
-    let pauses = policy
-        .customized
-        .as_ref()
-        .and_then(|listed| listed.next.as_ref());
-    if pauses.is_some_and(|pauses| pauses.is_empty() || pauses.iter().any(|ms| *ms < 0)) {
-        return Err("next must list at least one pause, and none below 0".to_owned());
-    }
-    let growing = policy.exponential.clone().unwrap_or_default();
-    for (name, value, least) in [
-        ("initial", growing.initial, 0),
-        ("max", growing.max, 0),
-        ("multiplier", growing.multiplier, 1),
-    ] {
-        if let Some(value) = value.filter(|value| *value < least) {
-            return Err(format!("{name} is {value}, it must be at least {least}"));
-        }
-    }
-    Ok(())
 }

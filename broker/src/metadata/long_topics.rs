@@ -1,10 +1,10 @@
 //! Topics that are kept for longer than the commit log. They need an archive.
 
 use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::attributes::RESERVE_TIME;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
-use crate::state::attributes::RESERVE_TIME;
 use crate::state::{ArchiveEdit, Change, own_hours};
 
 use super::Metadata;

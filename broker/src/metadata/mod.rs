@@ -24,13 +24,12 @@ use crate::log::journal::{StoreLog, Writer};
 use crate::state::{Change, GroupTable, TopicTable, system_groups, system_topics};
 use crate::statistics::Stats;
 
-pub(crate) use groups::check_group;
 pub use new_topics::Wanted;
 pub(crate) use new_topics::retry_topic_flag;
 pub(crate) use permissions::FAQ;
 pub(crate) use registration::{PATIENCE, Registration};
 pub(crate) use shorter_times::{Shortening, changes_time};
-pub(crate) use topics::is_of_group;
+pub(crate) use topics::{change_attributes, is_of_group};
 
 /// The topics and groups of a broker.
 pub(crate) struct Metadata {

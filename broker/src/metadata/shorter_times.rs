@@ -5,13 +5,13 @@ use minimq_common::acl::internal::{Level, Rights};
 use minimq_common::config::{Reading, Section};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::attributes::RESERVE_TIME;
 use crate::state::{Change, own_hours};
 
 use super::Metadata;

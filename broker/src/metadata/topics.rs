@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{Attributes, FullTopic};
-use minimq_protocol::{name, perm};
+use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
+use minimq_protocol::internal::limits::check_topic;
+use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::quota::check_topic_quotas;
-use crate::state::{Change, MAX_QUEUES, attributes};
+use crate::state::Change;
 
 use super::{Metadata, changes_time};
 
@@ -42,7 +43,7 @@ impl Metadata {
                     topic.topic_name
                 )));
             }
-            check_values(topic).map_err(Refusal::error)?;
+            check_topic(topic)?;
         }
         Ok(())
     }
@@ -73,10 +74,15 @@ impl Metadata {
         let time = self.check_reserve_time(&self.config.get(), topic);
         if let (Err(_), Some(kept)) = (&time, &mut topic.extras.attributes) {
             // Without it, the topic keeps its messages for as long as this broker can.
-            kept.remove(attributes::RESERVE_TIME.key);
+            kept.remove(RESERVE_TIME.key);
         }
-        let unsupported = attributes::remove_unsupported(&mut topic.extras).pop();
-        unsupported.map_or(time, Err).map_err(Refusal::error)
+        match Owner::Topic
+            .remove_unsupported(&mut topic.extras.attributes)
+            .pop()
+        {
+            Some(unsupported) => Err(unsupported.into()),
+            None => time.map_err(Refusal::error),
+        }
     }
 
     /// Checks all topics before it sets the first. Their attributes are changes.
@@ -97,9 +103,8 @@ impl Metadata {
                 .entry(&topic.topic_name)
                 .map(|known| known.extras);
             let changes = topic.extras.attributes.take().unwrap_or_default();
-            topic.extras = attributes::changed(known.unwrap_or_default(), &changes)
-                .map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
-            check_topic_quotas(topic)?;
+            topic.extras = known.unwrap_or_default();
+            change_attributes(topic, &changes)?;
             if changes_time(&changes) {
                 if let Some(shortening) = self.shortening_by_attribute(topic) {
                     shortening.require_right(rights)?;
@@ -183,38 +188,21 @@ pub(crate) fn is_of_group(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)
 }
 
-fn check_values(topic: &FullTopic) -> Result<(), String> {
-    for (field, queues) in [
-        ("readQueueNums", topic.read_queue_nums),
-        ("writeQueueNums", topic.write_queue_nums),
-    ] {
-        if !(0..=MAX_QUEUES).contains(&queues) {
-            return Err(format!(
-                "{field} is {queues}, a topic has 0 to {MAX_QUEUES} queues"
-            ));
-        }
-    }
-    let window = attributes::DEDUP_WINDOW.key;
-    let changes = topic.extras.attributes.as_ref();
-    if is_of_group(&topic.topic_name)
-        && changes.is_some_and(|changes| changes.contains_key(&format!("+{window}")))
+/// Makes the changes, whose keys have signs.
+pub(crate) fn change_attributes(
+    topic: &mut FullTopic,
+    changes: &Attributes,
+) -> Result<(), Refusal> {
+    let changed = Owner::Topic.changed(topic.extras.attributes.take(), changes);
+    topic.extras.attributes =
+        changed.map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
+    if changes
+        .get("+queue.type")
+        .is_some_and(|layout| layout == "BatchCQ")
     {
-        return Err(format!(
-            "topic {} cannot have {window}: retries and dead letters are never repeats",
-            topic.topic_name
-        ));
-    }
-    if !perm::is_valid(topic.perm) {
-        return Err(format!(
-            "perm is {}, it must be from 0 to 7: the sum of 4 (read), 2 (write) and 1 (inherit)",
-            topic.perm
-        ));
-    }
-    if !(0..=3).contains(&topic.topic_sys_flag) {
-        return Err(format!(
-            "topicSysFlag is {}, it must be from 0 to 3: the sum of 1 (unit) and 2 (unit subscription)",
-            topic.topic_sys_flag
-        ));
+        tracing::warn!(
+            "queue.type=BatchCQ has no effect: the topic gets ordinary queues, which take batches too"
+        );
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ use crate::state::TopicTable;
 use crate::statistics::Stats;
 use crate::waiting::Waiting;
 
-use plan::Planner;
+pub(crate) use plan::Planner;
 
 pub(crate) use confirmation::{Confirmation, Wait};
 pub(crate) use plan::{Plan, RECONSUME_LIMIT_VERSION, SendMessage};

@@ -124,7 +124,7 @@ impl Meter {
 
     pub(super) fn usage(&self, now: Instant) -> QuotaUsage {
         let mut usage = QuotaUsage::default();
-        usage.kind = self.owner.name().to_owned();
+        usage.kind = self.owner.noun().to_owned();
         usage.name = self.name.clone();
         usage.quota = self.key.attribute().key.to_owned();
         let mut bucket = self.bucket.lock();
@@ -186,7 +186,7 @@ impl Exceeded {
         let meter = &self.meter;
         let remark = format!(
             "{} {} has used up its quota {}={} per second: try again in {} ms",
-            meter.owner.name(),
+            meter.owner.noun(),
             meter.name,
             meter.key.attribute().key,
             meter.limit(),

@@ -8,39 +8,22 @@ mod sending;
 use std::sync::Arc;
 
 use minimq_protocol::body::{Attributes, QuotaUsage};
+use minimq_protocol::internal::attributes::{
+    Attribute, CONSUME_RATE, Owner, SEND_BYTES, SEND_RATE,
+};
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Refusal, RwLock};
 use crate::log::{Log, PendingChange};
 use crate::state::Change;
-use crate::state::attributes::{Attribute, SEND_BYTES, SEND_RATE};
-use crate::state::group_attributes::CONSUME_RATE;
 
 pub(crate) use consuming::Grant;
 pub(crate) use meter::Exceeded;
 use meter::Meter;
-pub(crate) use sending::{SendQuotas, check_topic_quotas};
+pub(crate) use sending::SendQuotas;
 
 /// A quota outlives its account, so the number of accounts does not limit the table.
 const MOST_ACCOUNTS: usize = 10_000;
-
-/// What can have a quota.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Owner {
-    Topic,
-    Group,
-    Account,
-}
-
-impl Owner {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Topic => "topic",
-            Self::Group => "group",
-            Self::Account => "account",
-        }
-    }
-}
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -175,7 +158,9 @@ impl Quotas {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
-        let attributes = table.changed(account, changes).map_err(Refusal::error)?;
+        let attributes = Owner::Account
+            .changed(Some(table.of(account)), changes)?
+            .unwrap_or_default();
         self.check_room_for(account)?;
         writer.write([Change::AccountQuota {
             account: account.to_owned(),

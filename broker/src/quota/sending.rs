@@ -4,12 +4,8 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::batch;
-use minimq_protocol::body::FullTopic;
 use minimq_protocol::header::SendMessageRequest;
 use tokio::time::Instant;
-
-use crate::base::Refusal;
-use crate::state::attributes::{SEND_BYTES, SEND_RATE};
 
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Key, Owner, Quotas};
@@ -75,18 +71,4 @@ fn counted_bytes(header: &SendMessageRequest<'_>, body: &[u8]) -> usize {
     records
         .map(|record| of_message(record.body, record.properties.len() + of_header))
         .sum()
-}
-
-/// Refuses a quota that would have no effect on this topic.
-pub(crate) fn check_topic_quotas(topic: &FullTopic) -> Result<(), Refusal> {
-    let name = &topic.topic_name;
-    for attribute in [SEND_RATE, SEND_BYTES] {
-        if is_topic_of_group(name) && attribute.number_in(&topic.extras.attributes).is_some() {
-            return Err(Refusal::error(format!(
-                "topic {name} cannot have the attribute {}, because retries and dead letters are never limited: give its group a consume.rate",
-                attribute.key
-            )));
-        }
-    }
-    Ok(())
 }

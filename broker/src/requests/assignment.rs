@@ -16,9 +16,10 @@ use minimq_protocol::{Command, name, perm};
 
 use crate::base::{Refusal, spawn};
 use crate::services::Broker;
-use crate::state::{Change, MAX_QUEUES};
+use crate::state::MAX_QUEUES;
 
-use super::context::{Admitted, Handled, PendingResponse, RequestContext, success};
+use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::settings::SettingChange;
 
 const ROUTE_TIME: Duration = Duration::from_secs(1);
 
@@ -28,11 +29,8 @@ pub(crate) fn set_mode(
     request: &Command,
     rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
-    let durability = broker.log.begin_change().synced();
     let wanted = SetModeRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
-    let group = &*wanted.consumer_group;
-    let topic = &*wanted.topic;
     let share = match &*wanted.mode {
         "POP" => Some(wanted.pop_share_queue_num.max(0)),
         "PULL" => None,
@@ -42,35 +40,18 @@ pub(crate) fn set_mode(
             )));
         }
     };
-    if topic.starts_with(name::RETRY_PREFIX) {
+    if wanted.topic.starts_with(name::RETRY_PREFIX) {
         return Err(Refusal::new(
             response::NO_PERMISSION,
             "retry topic is not allowed to set mode",
         ));
     }
-    if broker.catalog.governs() {
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let (group, topic) = (&wanted.consumer_group, &wanted.topic);
-            let change = broker
-                .catalog
-                .set_mode(group, topic, ConsumeMode { share }, &sender)
-                .await?;
-            Ok(PendingResponse::after(change, success(&sender.request)))
-        }));
-    }
-    broker.catalog.prepare_mode(group, topic)?;
-    let mut writer = broker.log.writer()?;
-    writer.write([Change::Mode {
-        group: group.into(),
-        topic: topic.into(),
-        share,
-    }])?;
-    tracing::info!(group, topic, mode = wanted.mode, "consume mode set");
-    Ok(PendingResponse::after(
-        durability.until(writer.end()),
-        success(request),
-    ))
+    let change = SettingChange::Mode {
+        group: wanted.consumer_group,
+        topic: wanted.topic,
+        mode: ConsumeMode { share },
+    };
+    change.write(broker, request, rights, success(request))
 }
 
 /// The route of the name server that tells it first.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::request_traits::Trait;
 use minimq_remoting::{Answers, CloseReason};
 
 use crate::log::Phase;
@@ -20,22 +21,10 @@ pub(super) const HOLD: Duration = Duration::from_millis(400);
 /// Whether a request is served in any phase, because a set needs it to catch up, or an operator to see why it does not.
 /// Administrators wait like everybody else, since the catalog may have deleted them.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
-    match command.code {
-        request::GET_CATALOG_STANDING
-        | request::GET_SET_SETTINGS
-        | request::GET_BROKER_RUNTIME_INFO
-        | request::GET_BROKER_HA_STATUS
-        | request::REGISTER_FILTER_SERVER => true,
-        request::READ_LOG
-        | request::GET_FILTER_MODULE
-        | request::GET_BROKER_CONFIG
-        | request::ELECT_MASTER
-        | request::HAND_OVER => {
-            let own = broker.account.as_ref().map(|account| account.access_key());
-            broker.access.is_none() || command.ext.get(ACCESS_KEY) == own
-        }
-        _ => false,
-    }
+    let own = broker.account.as_ref().map(|account| account.access_key());
+    let is_from_set = broker.access.is_none() || command.ext.get(ACCESS_KEY) == own;
+    Trait::ServedEarly.applies_to(command.code)
+        || is_from_set && Trait::ServedEarlyToSet.applies_to(command.code)
 }
 
 /// Whether a request that has waited is served.
@@ -45,7 +34,8 @@ pub(super) fn admits(broker: &Broker, peer: IpAddr, command: &Command) -> bool {
         // A set may need another master before it can catch up. The wait has given it time to get the catalog's users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
-            !produces_or_consumes(command.code)
+            // Without access control everybody is an admin.
+            !Trait::Traffic.applies_to(command.code)
                 && access::check(broker, peer, command).is_ok_and(|rights| rights.is_admin())
         }
     }
@@ -61,30 +51,4 @@ pub(super) fn refuse(broker: &Broker, command: &Command, answers: &mut Answers<'
         let id = command.id();
         answers.answer(id, broker.catalog.refusal().to_answer(id));
     }
-}
-
-/// Without access control everybody is an admin, so these are refused by their codes.
-fn produces_or_consumes(code: i32) -> bool {
-    matches!(
-        code,
-        request::SEND_MESSAGE
-            | request::SEND_MESSAGE_V2
-            | request::SEND_BATCH_MESSAGE
-            | request::SEND_REPLY_MESSAGE
-            | request::SEND_REPLY_MESSAGE_V2
-            | request::END_TRANSACTION
-            | request::RECALL_MESSAGE
-            | request::PULL_MESSAGE
-            | request::LITE_PULL_MESSAGE
-            | request::UPDATE_CONSUMER_OFFSET
-            | request::CONSUMER_SEND_MSG_BACK
-            | request::LOCK_BATCH_MQ
-            | request::POP_MESSAGE
-            | request::ACK_MESSAGE
-            | request::BATCH_ACK_MESSAGE
-            | request::CHANGE_MESSAGE_INVISIBLETIME
-            | request::QUERY_ASSIGNMENT
-            | request::DESCRIBE_FOR_SDK
-            | request::HEART_BEAT
-    )
 }

@@ -5,11 +5,11 @@ use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::body::attribute_changes;
 use minimq_protocol::header::{PreviewExpiryRequest, PreviewExpiryResponse};
+use minimq_protocol::internal::attributes::Owner;
 
 use crate::base::{Peer, Refusal};
 use crate::metadata::{Shortening, changes_time};
 use crate::services::Broker;
-use crate::state::attributes;
 
 use super::context::{Handled, RequestContext, success};
 
@@ -59,6 +59,8 @@ fn preview(broker: &Broker, request: &Command, rights: &Rights) -> Handled {
 fn of_topic(broker: &Broker, name: &str, changes: &str) -> Option<Shortening> {
     let changes = attribute_changes(changes).ok().filter(changes_time)?;
     let mut topic = broker.topics.entry(name)?;
-    topic.extras = attributes::changed(topic.extras, &changes).ok()?;
+    topic.extras.attributes = Owner::Topic
+        .changed(topic.extras.attributes, &changes)
+        .ok()?;
     broker.metadata.shortening_by_attribute(&topic)
 }

@@ -9,12 +9,12 @@ use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 
-use crate::base::{Peer, Refusal, may_block};
-use crate::log::PendingChange;
+use crate::base::{Peer, Refusal};
 use crate::services::Broker;
 
-use super::context::{Admitted, Handled, PendingResponse, RequestContext, success};
+use super::context::{Handled, RequestContext, success};
 use super::outgoing::HIDDEN_ATTACHMENTS;
+use super::settings::SettingChange;
 
 /// Codes 31030 to 31033.
 pub(super) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
@@ -24,17 +24,7 @@ pub(super) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::DEPLOY_FILTER | request::ATTACH_FILTER
     );
     let work = move |broker: &Arc<Broker>, request: &Command| {
-        if !broker.catalog.governs() {
-            return Ok(PendingResponse::after(
-                change_in_set(broker, request)?,
-                success(request),
-            ));
-        }
-        let (broker, sender) = (broker.clone(), Admitted::of(request, &rights));
-        Ok(PendingResponse::deferred(request, async move {
-            let change = change_in_catalog(&broker, &sender).await?;
-            Ok(PendingResponse::after(change, success(&sender.request)))
-        }))
+        change_of(request)?.write(broker, request, &rights, success(request))
     };
     if needs_servers {
         cx.slow_with(Peer::FilterServers, command, work);
@@ -43,62 +33,28 @@ pub(super) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
     }
 }
 
-enum FilterChange<'a> {
-    Deploy(FilterVersionRequest<'a>),
-    Delete(FilterVersionRequest<'a>),
-    Attach(FilterAttachment),
-    Detach(DetachFilterRequest<'a>),
-}
-
-impl<'a> FilterChange<'a> {
-    fn of(request: &'a Command) -> Result<Self, Refusal> {
-        Ok(match request.code {
-            request::DEPLOY_FILTER => Self::Deploy(request.header()?),
-            request::DELETE_FILTER => Self::Delete(request.header()?),
-            request::DETACH_FILTER => Self::Detach(request.header()?),
-            _ => Self::Attach(
-                FilterAttachment::from_json(&request.body)
-                    .map_err(|error| Refusal::error(error.to_string()))?,
-            ),
-        })
-    }
-}
-
-fn change_in_set(broker: &Broker, request: &Command) -> Result<PendingChange, Refusal> {
-    match FilterChange::of(request)? {
-        FilterChange::Deploy(header) => broker.filters.deploy(&header, &request.body),
-        FilterChange::Delete(header) => broker.filters.delete(header.name, header.version),
-        FilterChange::Attach(attachment) => broker.filters.attach(attachment),
-        FilterChange::Detach(header) => broker.filters.detach(header.group, header.topic),
-    }
-}
-
-async fn change_in_catalog(broker: &Broker, sender: &Admitted) -> Result<PendingChange, Refusal> {
-    let catalog = &broker.catalog;
-    // These limit the threads that wait for filter servers.
-    let turns = broker.peer_turns.of(Peer::FilterServers);
-    match FilterChange::of(&sender.request)? {
-        FilterChange::Deploy(header) => {
-            let _turn = turns.acquire().await;
-            let module = &sender.request.body;
-            let version = may_block(|| broker.filters.version_of(&header, module));
-            catalog.deploy_filter(&version, module, sender).await
+fn change_of(request: &Command) -> Result<SettingChange, Refusal> {
+    Ok(match request.code {
+        request::DEPLOY_FILTER | request::DELETE_FILTER => {
+            let FilterVersionRequest { name, version } = request.header()?;
+            let name = name.to_owned();
+            match request.code {
+                request::DEPLOY_FILTER => SettingChange::DeployFilter { name, version },
+                _ => SettingChange::DeleteFilter { name, version },
+            }
         }
-        FilterChange::Delete(header) => {
-            catalog
-                .delete_filter(header.name, header.version, sender)
-                .await
+        request::DETACH_FILTER => {
+            let header: DetachFilterRequest<'_> = request.header()?;
+            SettingChange::DetachFilter {
+                group: header.group.to_owned(),
+                topic: header.topic.to_owned(),
+            }
         }
-        FilterChange::Attach(attachment) => {
-            let _turn = turns.acquire().await;
-            catalog.attach_filter(attachment, sender).await
-        }
-        FilterChange::Detach(header) => {
-            catalog
-                .detach_filter(header.group, header.topic, sender)
-                .await
-        }
-    }
+        _ => SettingChange::AttachFilter(
+            FilterAttachment::from_json(&request.body)
+                .map_err(|error| Refusal::error(error.to_string()))?,
+        ),
+    })
 }
 
 /// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.

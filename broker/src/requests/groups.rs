@@ -11,7 +11,8 @@ use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGro
 use crate::base::Refusal;
 use crate::services::Broker;
 
-use super::context::{Admitted, Handled, PendingResponse, success};
+use super::context::{Handled, PendingResponse, success};
+use super::settings::SettingChange;
 
 /// Code 200.
 pub(crate) fn update_and_create(
@@ -22,7 +23,7 @@ pub(crate) fn update_and_create(
     broker.log.refuse_on_slave()?;
     let group = FullGroup::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
-    set_all(broker, vec![group], request, rights)
+    SettingChange::Groups(vec![group]).write(broker, request, rights, success(request))
 }
 
 /// Code 225.
@@ -37,7 +38,7 @@ pub(crate) fn update_and_create_list(
             "the body is not a list of consumer groups: {error}"
         ))
     })?;
-    set_all(broker, list.groups, request, rights)
+    SettingChange::Groups(list.groups).write(broker, request, rights, success(request))
 }
 
 /// Code 201.
@@ -56,22 +57,11 @@ pub(crate) fn delete(
 ) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;
-    let removes_offsets = header.remove_offset || header.clean_offset == Some(true);
-    if broker.catalog.governs() {
-        let group = header.group_name.to_owned();
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let change = broker
-                .catalog
-                .delete_group(&group, removes_offsets, &sender)
-                .await?;
-            Ok(PendingResponse::after(change, success(&sender.request)))
-        }));
-    }
-    let change = broker
-        .metadata
-        .delete_group(header.group_name, removes_offsets)?;
-    Ok(PendingResponse::after(change, success(request)))
+    let change = SettingChange::DeleteGroup {
+        group: header.group_name.to_owned(),
+        removes_offsets: header.remove_offset || header.clean_offset == Some(true),
+    };
+    change.write(broker, request, rights, success(request))
 }
 
 /// Code 352. Asking makes no group; a 5.3 broker makes one.
@@ -82,21 +72,4 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
         return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     };
     Ok(success(request).with_body(group.to_wire()))
-}
-
-fn set_all(
-    broker: &Arc<Broker>,
-    groups: Vec<FullGroup>,
-    request: &Command,
-    rights: &Rights,
-) -> Result<PendingResponse, Refusal> {
-    if broker.catalog.governs() {
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let change = broker.catalog.set_groups(groups, &sender).await?;
-            Ok(PendingResponse::after(change, success(&sender.request)).and_registered(true))
-        }));
-    }
-    let (change, changes_topic) = broker.metadata.set_groups(groups)?;
-    Ok(PendingResponse::after(change, success(request)).and_registered(changes_topic))
 }

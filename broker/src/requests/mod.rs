@@ -32,6 +32,7 @@ mod sdk;
 mod sdk_client;
 mod send;
 mod server;
+mod settings;
 pub(crate) mod statistics;
 mod timers;
 mod topics;

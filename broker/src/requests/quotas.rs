@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
-use minimq_protocol::body::{Attributes, QuotaList, attribute_changes};
+use minimq_protocol::body::{QuotaList, attribute_changes};
 use minimq_protocol::header::UpdateAccountQuotaRequest;
+use minimq_protocol::internal::attributes::Owner;
 
 use crate::base::Refusal;
-use crate::catalog::Sender;
-use crate::quota::Owner;
 use crate::services::Broker;
 
-use super::context::{Admitted, Handled, PendingResponse, success};
+use super::context::{Handled, PendingResponse, success};
+use super::settings::SettingChange;
 
 /// Code 31085.
 pub(crate) fn update_account(
@@ -27,43 +27,8 @@ pub(crate) fn update_account(
             "attributes names no change: give one such as +send.rate=1000 or -send.rate",
         ));
     }
-    if broker.catalog.governs() {
-        let account = header.account.to_owned();
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let check = || {
-                sender
-                    .check_again()
-                    .and_then(|()| check_account(&broker, &account, &changes))
-            };
-            let change = broker
-                .catalog
-                .change_quota(&account, &changes, check)
-                .await?;
-            Ok(PendingResponse::after(change, success(&sender.request)))
-        }));
-    }
-    check_account(broker, header.account, &changes)?;
-    let change = broker.quotas.change_account(header.account, &changes)?;
-    Ok(PendingResponse::after(change, success(request)))
-}
-
-fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
-    // The quotas of a deleted account can still be removed.
-    if !changes.keys().any(|key| key.starts_with('+')) {
-        return Ok(());
-    }
-    let Some(control) = &broker.access else {
-        return Err(Refusal::error(
-            "access control is off, so no request has an account to which a quota could apply",
-        ));
-    };
-    if control.has_account(account) {
-        return Ok(());
-    }
-    Err(Refusal::error(format!(
-        "there is no account {account:.300}: create it first, with `mqadmin createUser` or `updateAclConfig`"
-    )))
+    let account = header.account.to_owned();
+    SettingChange::Quotas { account, changes }.write(broker, request, rights, success(request))
 }
 
 /// Code 31086.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minimq_protocol::header::{
     DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGEST_BODY, SdkCaller,
 };
+use minimq_protocol::internal::attributes::DEDUP_WINDOW;
 use minimq_protocol::internal::dedup::WINDOW_FIELD;
 use minimq_protocol::{Command, name};
 use tokio::runtime::Handle;
@@ -14,7 +15,6 @@ use crate::clients::filter_for;
 use crate::consume::receive::pause_ms;
 use crate::metadata::Wanted;
 use crate::services::Broker;
-use crate::state::attributes::DEDUP_WINDOW;
 
 use super::context::{Handled, PendingResponse, RequestContext, success};
 use super::outgoing::copy_missing_group;

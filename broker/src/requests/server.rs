@@ -8,10 +8,11 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
+use minimq_protocol::internal::request_traits::Trait;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::Peer;
-use crate::requests::context::{Queued, Session, removes_messages};
+use crate::requests::context::{Queued, Session};
 use crate::services::Broker;
 
 use super::clients::consumer_group_left;
@@ -108,7 +109,8 @@ impl Service for BrokerService {
             return held.push(command);
         }
         if !session.sends.is_empty()
-            && (command.code == request::END_TRANSACTION || removes_messages(command.code))
+            && (command.code == request::END_TRANSACTION
+                || Trait::RemovesMessages.applies_to(command.code))
         {
             let sends_before = session.sends.requests.len();
             return session.queued.push(Queued {
@@ -195,18 +197,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::END_TRANSACTION if !transactions::decides(&command) => {
             transactions::end_transaction(cx.broker, &command, cx.answers)
         }
-        request::UPDATE_CONSUMER_OFFSET
-        | request::QUERY_CONSUMER_OFFSET
-        | request::CONSUMER_SEND_MSG_BACK
-        | request::END_TRANSACTION
-        | request::RECALL_MESSAGE
-        | request::ACK_MESSAGE
-        | request::BATCH_ACK_MESSAGE
-        | request::CHANGE_MESSAGE_INVISIBLETIME
-        | request::LOCK_BATCH_MQ
-        | request::UNLOCK_BATCH_MQ
-            if cx.session.forwarded.is_open(cx.broker) =>
-        {
+        code if Trait::Forwarded.applies_to(code) && cx.session.forwarded.is_open(cx.broker) => {
             cx.session.forwarded.push(command);
         }
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE if !cx.session.vip => {

@@ -20,9 +20,8 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use crate::base::Refusal;
 use crate::services::Broker;
 
-use super::context::{
-    Admitted, Handled, PendingResponse, Removal, success, success_default_remark,
-};
+use super::context::{Handled, PendingResponse, Removal, success, success_default_remark};
+use super::settings::SettingChange;
 
 /// How long a purge by time waits until the queues have the messages that were stored before it.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
@@ -79,34 +78,24 @@ pub(crate) fn delete(
     rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     let DeleteTopicRequest { topic, .. } = request.header()?;
-    let marks = request.ext.contains(MARK_FIELD);
+    let at_all_sets = request.ext.contains(MARK_FIELD);
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
         // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,
         // so a slave only agrees. The remark and the kind of the refusal stay, for a client that has taken it for the master.
         let mut answer = not_master.to_answer(request.id());
-        if !marks && !*broker.master.watch_away().borrow() {
+        if !at_all_sets && !*broker.master.watch_away().borrow() {
             answer.code = response::SUCCESS;
         }
         return Ok(answer.into());
     }
     let topic = topic.to_owned();
-    if broker.catalog.governs() || marks {
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let change = if marks {
-                broker.catalog.delete_everywhere(&topic, &sender).await?
-            } else {
-                broker.catalog.delete_placement(&topic, &sender).await?
-            };
-            let response = PendingResponse::after(change, success(&sender.request));
-            Ok(response
-                .and_registered(true)
-                .and_noted(Removal::Deletion { topic }))
-        }));
-    }
-    let change = broker.catalog.delete_own_topic(&topic)?;
-    Ok(PendingResponse::after(change, success(request)).and_noted(Removal::Deletion { topic }))
+    SettingChange::DeleteTopic { topic, at_all_sets }.write(
+        broker,
+        request,
+        rights,
+        success(request),
+    )
 }
 
 /// Code 31070.
@@ -163,23 +152,5 @@ fn set_all(
         .ext
         .get(SETS_FIELD)
         .map(|sets| sets.split_terminator(';').map(str::to_owned).collect());
-    if broker.catalog.governs() || sets.is_some() {
-        let (broker, sender) = (broker.clone(), Admitted::of(request, rights));
-        return Ok(PendingResponse::deferred(request, async move {
-            let (remark, change) = broker.catalog.set_topics(topics, sets, &sender).await?;
-            let answer = match remark {
-                Some(remark) => answer.with_remark(remark),
-                None => answer,
-            };
-            Ok(PendingResponse::after(change, answer).and_readers_adopted())
-        }));
-    }
-    // A negative number of queues is refused as such.
-    for topic in topics.iter().filter(|topic| topic.read_queue_nums >= 0) {
-        broker
-            .positions
-            .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
-    }
-    let change = broker.metadata.set_topics(topics, rights)?;
-    Ok(PendingResponse::after(change, answer).and_readers_adopted())
+    SettingChange::Topics { topics, sets }.write(broker, request, rights, answer)
 }

@@ -6,19 +6,11 @@ use minimq_protocol::body::Attributes;
 
 use crate::base::RwLock;
 
-use super::attributes::{Attribute, SEND_BYTES, SEND_RATE, check_among};
 use super::change::Change;
-use super::group_attributes::{CONSUME_RATE, changed_for};
 
 /// The attributes of each account that has any.
 #[derive(Debug, Default)]
 pub(crate) struct AccountQuotas(RwLock<BTreeMap<String, Attributes>>);
-
-const KNOWN: &[Attribute] = &[CONSUME_RATE, SEND_BYTES, SEND_RATE];
-
-fn check(key: &str, value: &str) -> Result<(), String> {
-    check_among(KNOWN, "an account", key, value)
-}
 
 impl AccountQuotas {
     pub(crate) fn limit(&self, account: &str, key: &str) -> Option<i64> {
@@ -37,30 +29,6 @@ impl AccountQuotas {
     pub(crate) fn has_room_for(&self, account: &str, max: usize) -> bool {
         let all = self.0.read();
         all.len() < max || all.contains_key(account)
-    }
-
-    /// The attributes that an account would have after these changes.
-    pub(crate) fn changed(
-        &self,
-        account: &str,
-        changes: &Attributes,
-    ) -> Result<Attributes, String> {
-        let before = self.0.read().get(account).cloned();
-        changed_for("account", check, before, changes).map(Option::unwrap_or_default)
-    }
-
-    /// These attributes after the changes. Removing a quota that is not set is no error, but removing a misspelt one is.
-    pub(crate) fn changed_repeatably(
-        mut attributes: Attributes,
-        changes: &Attributes,
-    ) -> Result<Attributes, String> {
-        for quota in KNOWN
-            .iter()
-            .filter(|quota| changes.contains_key(&format!("-{}", quota.key)))
-        {
-            attributes.entry(quota.key.to_owned()).or_default();
-        }
-        changed_for("account", check, Some(attributes), changes).map(Option::unwrap_or_default)
     }
 
     pub(super) fn set(&self, account: String, attributes: Attributes) {

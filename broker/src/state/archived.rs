@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use minimq_archive::{Losses, Segment};
 use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
 
 use crate::base::{RwLock, rank};
 use crate::config::BrokerConfig;
 
 use super::archive_change::{ArchiveEdit, Owner};
-use super::attributes::RESERVE_TIME;
 use super::change::Change;
 use super::floors::Floor;
 

@@ -6,6 +6,7 @@ use minimq_protocol::body::{
     BodyError, DataVersion, FullGroupTable, GroupExtras, SubscriptionGroupConfig,
     SubscriptionGroupWrapper,
 };
+use minimq_protocol::internal::attributes::{AttributeError, Owner};
 
 use crate::base::decode_table;
 
@@ -30,8 +31,8 @@ impl Item for SubscriptionGroupConfig {
         Ok((all.data_version, all.subscription_group_table))
     }
 
-    fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
-        super::group_attributes::remove_unsupported(extras)
+    fn remove_unsupported(extras: &mut GroupExtras) -> Vec<AttributeError> {
+        Owner::Group.remove_unsupported(&mut extras.attributes)
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use minimq_protocol::body::{BodyError, DataVersion, Extended};
+use minimq_protocol::internal::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
 
@@ -20,7 +21,7 @@ pub trait Item: Clone + Debug + Send + Sync + 'static {
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError>;
 
     /// Removes the attributes that a request could not have set. Returns the reasons.
-    fn remove_unsupported(extras: &mut Self::Extras) -> Vec<String>;
+    fn remove_unsupported(extras: &mut Self::Extras) -> Vec<AttributeError>;
 }
 
 /// An item with its extras.

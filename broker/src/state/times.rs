@@ -4,11 +4,11 @@
 //! lower it.
 
 use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
 
 use crate::config::BrokerConfig;
 
-use super::attributes::RESERVE_TIME;
 use super::{Tables, asked_hours, long_hours};
 
 /// A topic's `reserve.time`, unless it leaves the time to the broker.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use minimq_protocol::body::{
     BodyError, DataVersion, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicExtras,
 };
+use minimq_protocol::internal::attributes::{AttributeError, Owner};
 use minimq_protocol::{name, perm};
 
 use crate::base::decode_table;
@@ -28,8 +29,8 @@ impl Item for TopicConfig {
         Ok((all.data_version, all.topic_config_table))
     }
 
-    fn remove_unsupported(extras: &mut TopicExtras) -> Vec<String> {
-        super::attributes::remove_unsupported(extras)
+    fn remove_unsupported(extras: &mut TopicExtras) -> Vec<AttributeError> {
+        Owner::Topic.remove_unsupported(&mut extras.attributes)
     }
 }
 
@@ -114,6 +115,3 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
     }
     topics
 }
-
-/// Most queues of one topic. Many requests walk over all of them.
-pub const MAX_QUEUES: i32 = 16_384;

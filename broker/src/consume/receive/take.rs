@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::attributes::PRIORITY_FACTOR;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::consume::filters::NoVerdict;
 use crate::quota::Grant;
 use crate::state::MAX_QUEUES;
-use crate::state::group_attributes::priority_factor;
 
 use super::ConsumerConnection;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
@@ -207,4 +208,12 @@ impl GroupWorker {
             );
         }
     }
+}
+
+/// The percentage of a group's requests that get the highest priorities first.
+fn priority_factor(extras: &GroupExtras) -> u8 {
+    let factor = PRIORITY_FACTOR.number_in(&extras.attributes);
+    factor
+        .and_then(|factor| factor.try_into().ok())
+        .unwrap_or(100)
 }

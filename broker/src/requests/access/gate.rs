@@ -10,26 +10,12 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller};
 use minimq_protocol::internal::PROBE_FIELD;
+use minimq_protocol::internal::request_traits::Trait;
 
 use crate::base::Refusal;
 use crate::services::Broker;
 
 use super::messages;
-
-/// The requests that a proxy makes for its clients. An SDK's signature does not cover the request, so it counts for no other one.
-const FOR_SDKS: [i32; 11] = [
-    request::SEND_MESSAGE_V2,
-    request::SEND_BATCH_MESSAGE,
-    request::END_TRANSACTION,
-    request::RECALL_MESSAGE,
-    request::POP_MESSAGE,
-    request::ACK_MESSAGE,
-    request::BATCH_ACK_MESSAGE,
-    request::CHANGE_MESSAGE_INVISIBLETIME,
-    request::HEART_BEAT,
-    request::UNREGISTER_CLIENT,
-    request::DESCRIBE_FOR_SDK,
-];
 
 /// Reads a send of the usual form, if it may be handled. Every other frame goes through `check`, which tells why it is refused.
 pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
@@ -70,7 +56,7 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control.identify_sdk(code, &sdk, peer)?;
-        if !FOR_SDKS.contains(&code) {
+        if !Trait::ForSdks.applies_to(code) {
             let why = AclError::WrongSignature(caller.name().to_owned());
             return Err(control.refuse(&caller, why).into());
         }

@@ -1,10 +1,10 @@
 //! Says which requests are administrative changes, and what their lines in the audit log show of their bodies.
 
-use minimq_common::acl::BROKER_ADMIN_CODES;
 use minimq_common::acl::internal::AuditedChange;
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclInfo, FilterAttachment, UserInfo};
 use minimq_protocol::code::request;
+use minimq_protocol::internal::request_traits::Trait;
 use minimq_remoting::Responder;
 
 use crate::config::BrokerConfig;
@@ -43,22 +43,11 @@ impl RequestContext<'_, '_> {
 
 fn is_audited(command: &Command) -> bool {
     match command.code {
-        request::AUTH_CREATE_USER
-        | request::AUTH_UPDATE_USER
-        | request::AUTH_DELETE_USER
-        | request::AUTH_CREATE_ACL
-        | request::AUTH_UPDATE_ACL
-        | request::AUTH_DELETE_ACL
-        | request::FORWARD_USER_CHANGE
-        | request::COPY_USERS
-        | request::COPY_ACLS
-        | request::HANDLE_DEAD_LETTERS => true,
         // It changes nothing, but hands out the passwords.
         request::AUTH_LIST_USER => command.ext.contains("reveal"),
-        // A backup and a check of the archive each have one line, for their beginning.
-        request::READ_LOG => false,
+        // A check of the archive has one line, for its beginning.
         request::VERIFY_ARCHIVE => !command.ext.contains("after"),
-        code => BROKER_ADMIN_CODES.contains(&code),
+        code => Trait::Audited.applies_to(code),
     }
 }
 

@@ -18,16 +18,22 @@ use super::lanes::Lanes;
 #[derive(Debug)]
 pub(crate) struct Collected {
     pub(crate) requests: Vec<SendRequest>,
-    /// Empty between reads, as are `messages`: kept for their memory.
+    /// Empty between reads: kept for its memory.
     pub(crate) plans: Vec<Planned<'static>>,
-    pub(crate) messages: Vec<AppendMessage<'static>>,
     pub(crate) scratch: Vec<u8>,
-    pub(crate) outcomes: Vec<AppendOutcome>,
     /// The last refusal by a quota, by the hash of producer group and queue, until that producer resumes.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     pub(crate) lanes: Lanes,
-    pub(crate) counted: PutCache,
+    pub(crate) buffers: StoreBuffers,
     pub(crate) pending: PendingDispatch,
+}
+
+/// What storing needs. The lists are empty between reads.
+#[derive(Debug, Default)]
+pub(crate) struct StoreBuffers {
+    pub(crate) messages: Vec<AppendMessage<'static>>,
+    pub(crate) outcomes: Vec<AppendOutcome>,
+    pub(crate) counted: PutCache,
 }
 
 impl Collected {
@@ -36,12 +42,10 @@ impl Collected {
         Self {
             requests: Vec::new(),
             plans: Vec::new(),
-            messages: Vec::new(),
             scratch: Vec::new(),
-            outcomes: Vec::new(),
             interrupted: HashMap::new(),
             lanes: Lanes::default(),
-            counted: PutCache::default(),
+            buffers: StoreBuffers::default(),
             pending: PendingDispatch { store, any: false },
         }
     }

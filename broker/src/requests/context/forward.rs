@@ -7,13 +7,12 @@ use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FOR_ACCOUNT;
+use minimq_protocol::internal::request_traits::Trait;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_remoting::{Answers, Connection};
 
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
-
-use super::lanes::removes_messages;
 
 /// After so many holds a handover has failed. Requests are then refused at once, so that producers have time for another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
@@ -108,7 +107,7 @@ impl Forwarded {
 fn count_up_to_removal(requests: &[Command]) -> usize {
     let removal = requests
         .iter()
-        .position(|request| removes_messages(request.code));
+        .position(|request| Trait::RemovesMessages.applies_to(request.code));
     removal.map_or(requests.len(), |at| at + 1)
 }
 

@@ -3,18 +3,10 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::internal::request_traits::Trait;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::services::Broker;
-
-/// A send that overtook one of these requests could count as the repeat of a message that then disappears.
-pub(crate) fn removes_messages(code: i32) -> bool {
-    matches!(
-        code,
-        request::RECALL_MESSAGE | request::PURGE_TOPIC | request::DELETE_TOPIC_IN_BROKER
-    )
-}
 
 /// The topics for which a connection has unfinished work.
 #[derive(Debug, Default)]
@@ -57,7 +49,7 @@ impl Lanes {
         let topic = command
             .ext
             .get("topic")
-            .filter(|_| removes_messages(command.code))?;
+            .filter(|_| Trait::RemovesMessages.applies_to(command.code))?;
         broker.sends.dedup.window_ms_of(topic)?;
         self.forget_finished();
         let done = CancellationToken::new();

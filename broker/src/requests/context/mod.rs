@@ -24,8 +24,8 @@ use crate::log::PendingChange;
 use crate::services::Broker;
 
 pub(crate) use admitted::Admitted;
-pub(crate) use collected::SendRequest;
-pub(crate) use lanes::{Lanes, removes_messages};
+pub(crate) use collected::{Planned, SendRequest, StoreBuffers};
+pub(crate) use lanes::Lanes;
 pub(crate) use removal::Removal;
 pub(crate) use session::{Queued, Session};
 

@@ -16,11 +16,12 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block, spawn};
 use crate::config::BrokerConfig;
+use crate::dedup::Skipped;
 use crate::log::{Awaited, Waited};
-use crate::produce::{Confirmation, MessageIds, Plan, Receipt, Wait};
-use crate::requests::context::{SendRequest, Session};
+use crate::produce::{Confirmation, MessageIds, Plan, Planner, Receipt, Wait};
+use crate::requests::context::{Planned, SendRequest, Session, StoreBuffers};
 use crate::services::Broker;
-use crate::statistics::PutCache;
+use crate::statistics::ReadTimer;
 
 use super::parked::park;
 use super::quota::QuotaCheck;
@@ -41,6 +42,52 @@ struct Stored {
     id: RequestId,
     receipt: Receipt,
     confirmation: Confirmation,
+}
+
+/// Planned sends of one connection, which are stored together.
+struct Batch<'b> {
+    planner: &'b Planner<'b>,
+    plans: &'b [Planned<'b>],
+    scratch: &'b [u8],
+    connection: &'b Connection,
+}
+
+impl Batch<'_> {
+    /// Appends and counts the messages. Their outcomes are left in `buffers`.
+    async fn store(
+        &self,
+        broker: &Broker,
+        buffers: &mut StoreBuffers,
+        timer: &mut ReadTimer,
+        begun: Instant,
+    ) -> Skipped {
+        let mut messages = emptied(std::mem::take(&mut buffers.messages));
+        for (_, plan) in self.plans {
+            note_asker(broker, plan, self.connection);
+            self.planner.messages(plan, self.scratch, &mut messages);
+        }
+        timer.messages(messages.len());
+        timer.stage();
+        let sends = &broker.sends;
+        let skipped = sends
+            .append_planned(self.plans, &messages, &mut buffers.outcomes)
+            .await;
+        broker
+            .stats
+            .store
+            .put_took(messages.len() as u64, begun.elapsed());
+        timer.stage();
+        if messages.capacity() <= KEPT_MESSAGES {
+            buffers.messages = emptied(messages);
+        }
+        sends.count(
+            &mut buffers.counted,
+            self.plans,
+            &buffers.outcomes,
+            &skipped,
+        );
+        skipped
+    }
 }
 
 /// Stores and answers what was collected. What only a new master can take is kept to be forwarded.
@@ -78,7 +125,6 @@ pub(crate) async fn append_collected(
         return;
     }
     let mut scratch = std::mem::take(&mut collected.scratch);
-    let mut outcomes = std::mem::take(&mut collected.outcomes);
     let mut planner = broker.sends.planner(&config, answers.connection().peer());
     let mut plans = emptied(std::mem::take(&mut collected.plans));
     let mut stored_before = Vec::new();
@@ -109,28 +155,18 @@ pub(crate) async fn append_collected(
         }
         quotas.finish();
     }
-    let mut messages = emptied(std::mem::take(&mut collected.messages));
-    for (_, plan) in &plans {
-        note_asker(broker, plan, answers.connection());
-        planner.messages(plan, &scratch, &mut messages);
-    }
-    timer.messages(messages.len());
-    timer.stage();
     let begun = Instant::now();
     collected.pending.any = true;
-    let skipped = broker
-        .sends
-        .append_planned(&plans, &messages, &mut outcomes)
+    let batch = Batch {
+        planner: &planner,
+        plans: &plans,
+        scratch: &scratch,
+        connection: answers.connection(),
+    };
+    let skipped = batch
+        .store(broker, &mut collected.buffers, timer, begun)
         .await;
-    let stats = &broker.stats;
-    stats.store.put_took(messages.len() as u64, begun.elapsed());
-    timer.stage();
-    if messages.capacity() <= KEPT_MESSAGES {
-        collected.messages = emptied(messages);
-    }
-    broker
-        .sends
-        .count(&mut collected.counted, &plans, &outcomes, &skipped);
+    let mut outcomes = std::mem::take(&mut collected.buffers.outcomes);
     // These are answered as if they had been stored now, so their answers wait until the letters are durable.
     for (planned, letter) in stored_before {
         plans.push(planned);
@@ -183,10 +219,10 @@ pub(crate) async fn append_collected(
         waiting.all.push(stored);
     }
     if let Some(waiting) = storing {
-        waiting.until_durable(broker);
+        waiting.answer_after(Wait::Durability, broker);
     }
     if let Some(waiting) = making {
-        spawn(waiting.for_topics(broker.clone()));
+        waiting.answer_after(Wait::NewTopic, broker);
     }
     if plans.capacity() <= KEPT_MESSAGES {
         collected.plans = emptied(plans);
@@ -198,7 +234,7 @@ pub(crate) async fn append_collected(
         collected.requests = requests;
     }
     if outcomes.capacity() <= KEPT_MESSAGES {
-        collected.outcomes = outcomes;
+        collected.buffers.outcomes = outcomes;
     }
     if scratch.capacity() <= KEPT_SCRATCH {
         collected.scratch = scratch;
@@ -220,22 +256,26 @@ pub(super) async fn append_alone(
         let mut scratch = Vec::new();
         let plans = [(request, planner.plan(request.message()?, &mut scratch)?)];
         let [(_, plan)] = &plans;
-        note_asker(broker, plan, connection);
-        let mut messages = Vec::new();
-        planner.messages(plan, &scratch, &mut messages);
-        let mut outcomes = Vec::new();
-        let skipped = broker
-            .sends
-            .append_planned(&plans, &messages, &mut outcomes)
+        let batch = Batch {
+            planner: &planner,
+            plans: &plans,
+            scratch: &scratch,
+            connection,
+        };
+        let mut buffers = StoreBuffers::default();
+        let skipped = batch
+            .store(
+                broker,
+                &mut buffers,
+                &mut ReadTimer::default(),
+                Instant::now(),
+            )
             .await;
         broker.store.log_store().tell_followers();
-        broker
-            .sends
-            .count(&mut PutCache::default(), &plans, &outcomes, &skipped);
         Ok::<_, Refusal>(Stored {
             id: request.id(),
             confirmation: Confirmation::of(plan, awaited),
-            receipt: broker.sends.receipt(plan, &outcomes, 0, &skipped)?,
+            receipt: broker.sends.receipt(plan, &buffers.outcomes, 0, &skipped)?,
         })
     };
     match storing.await {
@@ -247,13 +287,7 @@ pub(super) async fn append_alone(
                 all: vec![stored],
                 awaited,
             };
-            match wait {
-                Wait::NewTopic => {
-                    spawn(waiting.for_topics(broker.clone()));
-                }
-                Wait::Durability => waiting.until_durable(broker),
-                Wait::Nothing => waiting.answer(&config, Ok(response::SUCCESS)),
-            }
+            waiting.answer_after(wait, broker);
         }
         Err(refusal) => {
             let replying = Replying { config: &config };
@@ -338,6 +372,14 @@ struct WaitingAnswers {
 }
 
 impl WaitingAnswers {
+    fn answer_after(self, wait: Wait, broker: &Arc<Broker>) {
+        match wait {
+            Wait::NewTopic => _ = spawn(self.for_topics(broker.clone())),
+            Wait::Durability => self.until_durable(broker),
+            Wait::Nothing => self.answer(&broker.config.get(), Ok(response::SUCCESS)),
+        }
+    }
+
     /// Answers sends whose topics were just created, when these are on disk and the name servers know them. Other sends on the same
     /// connection do not wait for that.
     async fn for_topics(mut self, broker: Arc<Broker>) {

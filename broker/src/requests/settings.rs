@@ -1,0 +1,231 @@
+//! The write path of all settings that the journal keeps. Handlers only say what is to change. Here it is decided whether the change
+//! goes through the cluster's catalog, or straight into this set's journal.
+
+use std::sync::Arc;
+
+use minimq_common::acl::internal::Rights;
+use minimq_protocol::Command;
+use minimq_protocol::body::{Attributes, FilterAttachment, FullGroup, FullTopic};
+use minimq_protocol::header::FilterVersionRequest;
+use minimq_protocol::internal::catalog::entries::ConsumeMode;
+
+use crate::base::{Peer, Refusal, may_block};
+use crate::catalog::Sender;
+use crate::log::PendingChange;
+use crate::services::Broker;
+use crate::state::Change;
+
+use super::context::{Admitted, PendingResponse, Removal};
+
+/// Attributes are changes, whose keys have signs.
+pub(super) enum SettingChange {
+    Topics {
+        topics: Vec<FullTopic>,
+        /// Those that get the placements, if not this one.
+        sets: Option<Vec<String>>,
+    },
+    DeleteTopic {
+        topic: String,
+        at_all_sets: bool,
+    },
+    Groups(Vec<FullGroup>),
+    DeleteGroup {
+        group: String,
+        removes_offsets: bool,
+    },
+    Mode {
+        group: String,
+        topic: String,
+        mode: ConsumeMode,
+    },
+    Quotas {
+        account: String,
+        changes: Attributes,
+    },
+    /// The module is the body of the request.
+    DeployFilter {
+        name: String,
+        version: i32,
+    },
+    DeleteFilter {
+        name: String,
+        version: i32,
+    },
+    AttachFilter(FilterAttachment),
+    DetachFilter {
+        group: String,
+        topic: String,
+    },
+}
+
+impl SettingChange {
+    /// Makes the change. `answer` is sent when it is durable.
+    pub(super) fn write(
+        self,
+        broker: &Arc<Broker>,
+        request: &Command,
+        rights: &Rights,
+        answer: Command,
+    ) -> Result<PendingResponse, Refusal> {
+        let sender = Admitted::of(request, rights);
+        let names_other_sets = matches!(
+            self,
+            Self::Topics { sets: Some(_), .. }
+                | Self::DeleteTopic {
+                    at_all_sets: true,
+                    ..
+                }
+        );
+        if !broker.catalog.governs() && !names_other_sets {
+            return self.write_to_journal(broker, &sender, answer);
+        }
+        let broker = broker.clone();
+        Ok(PendingResponse::deferred(request, async move {
+            self.write_to_catalog(&broker, &sender, answer).await
+        }))
+    }
+
+    fn write_to_journal(
+        self,
+        broker: &Broker,
+        sender: &Admitted,
+        answer: Command,
+    ) -> Result<PendingResponse, Refusal> {
+        let after = |change| PendingResponse::after(change, answer);
+        Ok(match self {
+            Self::Topics { topics, .. } => {
+                broker.metadata.check_topics(&topics)?;
+                broker.catalog.check_placements(&topics)?;
+                after(broker.metadata.set_topics(topics, &sender.rights)?).and_readers_adopted()
+            }
+            Self::DeleteTopic { topic, .. } => after(broker.catalog.delete_own_topic(&topic)?)
+                .and_noted(Removal::Deletion { topic }),
+            Self::Groups(groups) => {
+                let (change, changes_topic) = broker.metadata.set_groups(groups)?;
+                after(change).and_registered(changes_topic)
+            }
+            Self::DeleteGroup {
+                group,
+                removes_offsets,
+            } => after(broker.metadata.delete_group(&group, removes_offsets)?),
+            Self::Mode { group, topic, mode } => after(write_mode(broker, &group, &topic, mode)?),
+            Self::Quotas { account, changes } => {
+                check_account(broker, &account, &changes)?;
+                after(broker.quotas.change_account(&account, &changes)?)
+            }
+            Self::DeployFilter { ref name, version } => {
+                let header = FilterVersionRequest { name, version };
+                after(broker.filters.deploy(&header, &sender.request.body)?)
+            }
+            Self::DeleteFilter { name, version } => after(broker.filters.delete(&name, version)?),
+            Self::AttachFilter(attachment) => after(broker.filters.attach(attachment)?),
+            Self::DetachFilter { group, topic } => after(broker.filters.detach(&group, &topic)?),
+        })
+    }
+
+    async fn write_to_catalog(
+        self,
+        broker: &Broker,
+        sender: &Admitted,
+        answer: Command,
+    ) -> Result<PendingResponse, Refusal> {
+        let catalog = &broker.catalog;
+        let after = |change| PendingResponse::after(change, answer.clone());
+        // These limit the threads that wait for filter servers.
+        let turns = broker.peer_turns.of(Peer::FilterServers);
+        Ok(match self {
+            Self::Topics { topics, sets } => {
+                let (remark, change) = catalog.set_topics(topics, sets, sender).await?;
+                let answer = match remark {
+                    Some(remark) => answer.with_remark(remark),
+                    None => answer,
+                };
+                PendingResponse::after(change, answer).and_readers_adopted()
+            }
+            Self::DeleteTopic { topic, at_all_sets } => {
+                let change = match at_all_sets {
+                    true => catalog.delete_everywhere(&topic, sender).await?,
+                    false => catalog.delete_placement(&topic, sender).await?,
+                };
+                after(change)
+                    .and_registered(true)
+                    .and_noted(Removal::Deletion { topic })
+            }
+            Self::Groups(groups) => {
+                after(catalog.set_groups(groups, sender).await?).and_registered(true)
+            }
+            Self::DeleteGroup {
+                group,
+                removes_offsets,
+            } => after(
+                catalog
+                    .delete_group(&group, removes_offsets, sender)
+                    .await?,
+            ),
+            Self::Mode { group, topic, mode } => {
+                after(catalog.set_mode(&group, &topic, mode, sender).await?)
+            }
+            Self::Quotas { account, changes } => {
+                let check = || {
+                    sender.check_again()?;
+                    check_account(broker, &account, &changes)
+                };
+                after(catalog.change_quota(&account, &changes, check).await?)
+            }
+            Self::DeployFilter { ref name, version } => {
+                let _turn = turns.acquire().await;
+                let header = FilterVersionRequest { name, version };
+                let module = &sender.request.body;
+                let version = may_block(|| broker.filters.version_of(&header, module));
+                after(catalog.deploy_filter(&version, module, sender).await?)
+            }
+            Self::DeleteFilter { name, version } => {
+                after(catalog.delete_filter(&name, version, sender).await?)
+            }
+            Self::AttachFilter(attachment) => {
+                let _turn = turns.acquire().await;
+                after(catalog.attach_filter(attachment, sender).await?)
+            }
+            Self::DetachFilter { group, topic } => {
+                after(catalog.detach_filter(&group, &topic, sender).await?)
+            }
+        })
+    }
+}
+
+fn write_mode(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    ConsumeMode { share }: ConsumeMode,
+) -> Result<PendingChange, Refusal> {
+    let durability = broker.log.begin_change().synced();
+    broker.catalog.prepare_mode(group, topic)?;
+    let mut writer = broker.log.writer()?;
+    writer.write([Change::Mode {
+        group: group.into(),
+        topic: topic.into(),
+        share,
+    }])?;
+    let mode = if share.is_some() { "POP" } else { "PULL" };
+    tracing::info!(group, topic, mode, "consume mode set");
+    Ok(durability.until(writer.end()))
+}
+
+fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
+    // The quotas of a deleted account can still be removed.
+    if !changes.keys().any(|key| key.starts_with('+')) {
+        return Ok(());
+    }
+    let Some(control) = &broker.access else {
+        return Err(Refusal::error(
+            "access control is off, so no request has an account to which a quota could apply",
+        ));
+    };
+    if control.has_account(account) {
+        return Ok(());
+    }
+    Err(Refusal::error(format!(
+        "there is no account {account:.300}: create it first, with `mqadmin createUser` or `updateAclConfig`"
+    )))
+}
