@@ -29,8 +29,6 @@ pub struct KvConfig {
 #[derive(Debug, Clone, Default)]
 struct Table {
     namespaces: BTreeMap<String, Namespace>,
-    /// The namespace [`ORDER_TOPIC_CONFIG`], encoded for the answers to registrations.
-    order_topics: Option<Bytes>,
 }
 
 /// Why a change was not made.
@@ -81,7 +79,6 @@ impl KvConfig {
                 .into_iter()
                 .map(|(name, items)| (name, Arc::new(items)))
                 .collect();
-            table.make_order_topics();
         }
         Ok(Self {
             path,
@@ -119,7 +116,7 @@ impl KvConfig {
 
     /// The order configurations, encoded for the answer to a registration.
     pub fn order_topics(&self) -> Option<Bytes> {
-        self.table.load().order_topics.clone()
+        Some(self.list(ORDER_TOPIC_CONFIG)?.to_wire().into())
     }
 
     /// Sets a value. Blocks until it is on disk.
@@ -182,7 +179,6 @@ impl KvConfig {
             });
         }
         atomic_file::write_with_backup(&self.path, &table.to_json())?;
-        table.make_order_topics();
         self.table.store(Arc::new(table));
         Ok(())
     }
@@ -206,13 +202,6 @@ impl Table {
             config_table: Some(config_table),
         }
         .to_json(Flavour::Fastjson)
-    }
-
-    fn make_order_topics(&mut self) {
-        self.order_topics = self.namespaces.get(ORDER_TOPIC_CONFIG).map(|items| {
-            let table = (**items).clone();
-            KvTable { table }.to_wire().into()
-        });
     }
 }
 

@@ -29,6 +29,8 @@ use crate::registry::{Registry, View};
 const FIRST_SCAN: Duration = Duration::from_secs(5);
 /// When the KV configuration is logged: first after the start, then regularly.
 const KV_LOG: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(600));
+/// How often order configurations are offered to the catalogs.
+const ADOPTION: Duration = Duration::from_secs(2);
 /// How often the ACL file is checked for changes.
 const ACCOUNTS: Duration = Duration::from_secs(5);
 
@@ -156,6 +158,7 @@ impl NameServer {
             has_broker_users,
             consensus,
             proxies: Mutex::default(),
+            changing_order: Mutex::default(),
             registered: DashMap::new(),
             slow: Semaphore::new(keys.max_slow_requests),
             waiting: AtomicUsize::new(0),
@@ -265,6 +268,10 @@ impl Running {
         self.every(FIRST_SCAN.min(period), period, move || state.scan());
         let state = self.state.clone();
         self.every(KV_LOG.0, KV_LOG.1, move || state.kv.log());
+        if self.state.consensus.is_some() {
+            let state = self.state.clone();
+            self.every(ADOPTION, ADOPTION, move || state.hand_in_orders());
+        }
         if let Some(access) = &self.state.access {
             tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));
         }

@@ -2,10 +2,8 @@
 //!
 //! Only answers depend on these values, so the replicated state stays the same whatever a release can read.
 
-use std::collections::BTreeSet;
-
 use minimq_protocol::Command;
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
+use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::{INACTIVE_SETS_FIELD, Opaque};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 
@@ -27,35 +25,27 @@ impl Catalogs {
         }
         answer.with_ext(INACTIVE_SETS_FIELD, &names.join(","))
     }
-
-    /// The sets that do not belong into a topic's order configuration. While a resize has paused the topic, that decides alone.
-    pub(crate) fn sets_closed_to(&self, topic: &str) -> BTreeSet<&str> {
-        self.clusters()
-            .filter_map(|cluster| self.get(cluster))
-            .filter(|catalog| {
-                catalog
-                    .setting::<TopicEntry>(topic)
-                    .is_some_and(|entry| !entry.is_paused())
-            })
-            .flat_map(|catalog| catalog.inactive_sets())
-            .collect()
-    }
 }
 
 impl Catalog {
-    fn setting<T: Setting>(&self, name: &str) -> Option<T> {
+    pub(super) fn setting<T: Setting>(&self, name: &str) -> Option<T> {
         let stored = self.entries.get(T::KIND.key(name).as_str())?;
         T::decode(&Opaque(stored.value.to_string())).ok()
     }
 
+    /// The names and values of one kind.
+    pub(super) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, &str)> {
+        let prefix = Key::from(kind.key(""));
+        let entries = self.entries.range(prefix.clone()..);
+        entries.map_while(move |(key, stored)| Some((key.strip_prefix(&*prefix)?, &*stored.value)))
+    }
+
+    pub(super) fn state_of(&self, set: &str) -> SetState {
+        self.setting::<SetEntry>(set).unwrap_or_default().state
+    }
+
     fn inactive_sets(&self) -> impl Iterator<Item = &str> {
-        let prefix = Key::from(Kind::Set.key(""));
-        self.entries
-            .range(prefix.clone()..)
-            .map_while(move |(key, _)| key.strip_prefix(&*prefix))
-            .filter(|set| {
-                self.setting::<SetEntry>(set)
-                    .is_some_and(|entry| entry.state != SetState::Active)
-            })
+        let sets = self.of_kind(Kind::Set).map(|(set, _)| set);
+        sets.filter(|set| self.state_of(set) != SetState::Active)
     }
 }

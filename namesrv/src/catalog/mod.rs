@@ -2,13 +2,14 @@
 //!
 //! * `state`: the maps, and the commands that change them · `rules`: which requests become commands
 //! * `server`: answers requests at the leader · `updates`: what readers get · `followers`: what broker sets have applied
-//! * `local`: the same server without Raft, for simulations · `inactive_sets`: the only values that a name server reads
+//! * `local`: the same server without Raft, for simulations · `inactive_sets`, `order`: the only values that a name server reads
 //!
 //! `consensus` replicates the commands.
 
 mod followers;
 mod inactive_sets;
 mod local;
+mod order;
 mod rules;
 mod server;
 mod state;
@@ -17,5 +18,6 @@ mod tests;
 mod updates;
 
 pub use local::LocalCatalogs;
+pub(crate) use order::OrderChange;
 pub(crate) use server::{CatalogServer, CommandLog, REQUEST_CODES, announce, is_change};
 pub(crate) use state::{CatalogCommand, Catalogs, Overtaken};

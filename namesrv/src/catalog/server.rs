@@ -15,6 +15,7 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
 use tokio::time::timeout;
 
 use super::followers::Followers;
+use super::order::OrderChange;
 use super::rules::{self, Accepted, invalid};
 use super::state::{CatalogCommand, Catalogs};
 use super::updates::Updates;
@@ -230,6 +231,30 @@ impl CatalogServer {
             }
         }
         Ok(version)
+    }
+
+    /// Returns the [`Catalogs::sequence`] that has the change. `None`: no catalog can hold the topic's order now.
+    pub(crate) async fn change_order(
+        &self,
+        log: &impl CommandLog,
+        topic: &str,
+        change: OrderChange,
+    ) -> Result<Option<u64>, Refusal> {
+        let _writing = timeout(QUEUE_TIMEOUT, self.writing.lock())
+            .await
+            .map_err(|_| busy())?;
+        log.catch_up().await?;
+        let proposed =
+            log.catalogs()
+                .borrow()
+                .propose_order(topic, change, &self.followers.borrow());
+        let Some((cluster, proposal)) = proposed else {
+            return Ok(None);
+        };
+        if let Some(command) = self.check_proposal(log, &cluster, &proposal)?.command {
+            log.append(command).await?;
+        }
+        Ok(Some(log.catalogs().borrow().sequence))
     }
 
     fn check_proposal(

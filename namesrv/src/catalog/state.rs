@@ -19,7 +19,7 @@ pub(super) type Key = Arc<str>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
-    sequence: u64,
+    pub(crate) sequence: u64,
     by_cluster: BTreeMap<String, Arc<Catalog>>,
     /// One for all clusters, so that interrupted attempts do not add up.
     draft: Option<Draft>,

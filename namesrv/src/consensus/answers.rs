@@ -233,6 +233,15 @@ impl Consensus {
                 let snapshot = Snapshot { meta, snapshot };
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
             }
+            step::ORDER => {
+                let (topic, change): (String, _) = serde_json::from_slice(&request.body)?;
+                json(
+                    &self
+                        .catalog_server
+                        .change_order(self, &topic, change)
+                        .await?,
+                )
+            }
             other => refuse(format!("there is no step {other}")),
         }
     }
@@ -249,6 +258,7 @@ impl Consensus {
             peers: self.peers.to_string(),
             members,
             keeps_catalogs: true,
+            has_orders: self.applied_catalogs().orders().next().is_some(),
             checks_access: self.catalog_server.checks_access,
         }
     }

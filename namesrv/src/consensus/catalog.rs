@@ -15,11 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::formation::{CHANGE_TIME, ROUND};
 use super::log::Content;
-use super::network::Hello;
+use super::network::{Hello, step};
 use super::payload::{AnyCommand, catalog_bytes, catalog_command};
 use super::peers::ServerId;
 use super::{Consensus, Types};
-use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog};
+use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
 
 /// For one confirmation of the lead. A request waits for two at most, and its sender for 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
@@ -97,6 +97,44 @@ impl Consensus {
     /// The catalogs as far as this name server has applied them.
     pub(crate) fn applied_catalogs(&self) -> Catalogs {
         self.catalogs().borrow().clone()
+    }
+
+    /// Asks the leader, and waits until this name server has the change. `false`: no catalog can hold the topic's order now.
+    pub(crate) async fn change_order(
+        &self,
+        topic: &str,
+        change: OrderChange,
+    ) -> Result<bool, Refusal> {
+        let leader = self.leader().ok_or_else(|| self.no_leader())?;
+        let sequence = if leader == self.id {
+            self.catalog_server
+                .change_order(self, topic, change)
+                .await?
+        } else {
+            let members = self
+                .started_raft()?
+                .metrics()
+                .borrow()
+                .membership_config
+                .clone();
+            let server = members
+                .membership()
+                .get_node(&leader.0)
+                .ok_or_else(|| self.no_leader())?;
+            let peer = self.network.peer(leader, server);
+            peer.call(step::ORDER, &(topic, change), CHANGE_TIME)
+                .await
+                .map_err(Refusal::uncertain)?
+        };
+        let Some(sequence) = sequence else {
+            return Ok(false);
+        };
+        let mut catalogs = self.catalogs().subscribe();
+        let applied = catalogs.wait_for(|catalogs| catalogs.sequence >= sequence);
+        timeout(CHANGE_TIME, applied)
+            .await
+            .map(|_| true)
+            .map_err(Refusal::uncertain)
     }
 
     /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.

@@ -61,6 +61,7 @@ impl Consensus {
                 self.failure.send_replace(Some(failure));
             }
             () = self.watch_sets() => {}
+            never = self.watch_orders() => match never {},
         }
     }
 

@@ -30,6 +30,7 @@ mod storage;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -100,6 +101,8 @@ pub(crate) struct Consensus {
     led_at: Mutex<Instant>,
     /// The broker sets that may have another master than this name server knows.
     in_doubt: ArcSwap<BTreeSet<String>>,
+    /// Other name servers have order configurations, and this one has no catalog yet.
+    lacks_orders: AtomicBool,
     /// Why this name server takes no part any more.
     failure: watch::Sender<Option<String>>,
 }
@@ -157,6 +160,7 @@ impl Consensus {
             stopped: CancellationToken::new(),
             led_at: Mutex::new(Instant::now()),
             in_doubt: ArcSwap::default(),
+            lacks_orders: AtomicBool::new(false),
             failure: watch::Sender::new(None),
         }))
     }

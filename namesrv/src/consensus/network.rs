@@ -35,6 +35,8 @@ pub(super) mod step {
     pub(crate) const VOTE: &str = "vote";
     /// The whole state, for a follower that is far behind.
     pub(crate) const SNAPSHOT: &str = "snapshot";
+    /// Asks the leader to change the order configuration of a topic.
+    pub(crate) const ORDER: &str = "order";
 }
 
 /// Time for an answer to [`step::HELLO`].
@@ -57,6 +59,9 @@ pub(super) struct Hello {
     /// Its `aclEnable`.
     #[serde(default)]
     pub(super) checks_access: bool,
+    /// Whether its catalogs hold order configurations.
+    #[serde(default)]
+    pub(super) has_orders: bool,
 }
 
 /// Why a name server gave no useful answer.
@@ -171,7 +176,7 @@ impl Peer {
         self.call(step::VOTE, request, time).await
     }
 
-    async fn call<T: DeserializeOwned>(
+    pub(super) async fn call<T: DeserializeOwned>(
         &self,
         step: &str,
         body: &impl Serialize,

@@ -1,7 +1,9 @@
 //! When the routes of this name server cannot be trusted: right after a start, and while it is cut off.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Consensus;
@@ -29,12 +31,37 @@ impl Consensus {
 
     /// Whether other name servers may know a better route of this topic.
     pub(crate) fn doubts(&self, view: &View, topic: &str) -> bool {
+        if self.lacks_orders.load(Ordering::Relaxed) {
+            return true;
+        }
         let sets = self.in_doubt.load();
         !sets.is_empty()
             && view.route(topic).is_none_or(|route| {
                 let mut queues = route.queues().iter();
                 queues.any(|queue| sets.contains(&**queue.broker.name()))
             })
+    }
+
+    /// A name server with an empty disk would move the keys of ordered topics until it has copied the log.
+    pub(super) async fn watch_orders(&self) -> Infallible {
+        while self.log.read(|content| content.last().is_none())
+            || self.lacks_orders.load(Ordering::Relaxed)
+                && self.applied_catalogs().orders().next().is_none()
+        {
+            let mut others_have_orders = false;
+            for id in self.peers.ids().filter(|id| *id != self.id) {
+                others_have_orders |= self
+                    .network
+                    .hello(id)
+                    .await
+                    .is_ok_and(|hello| hello.has_orders);
+            }
+            self.lacks_orders
+                .store(others_have_orders, Ordering::Relaxed);
+            tokio::time::sleep(TICK).await;
+        }
+        self.lacks_orders.store(false, Ordering::Relaxed);
+        std::future::pending().await
     }
 
     /// Keeps `in_doubt` up to date. Never returns.

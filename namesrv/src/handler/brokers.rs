@@ -98,9 +98,9 @@ impl State {
             }
         }
         if self.config.get().return_order_topic_config_to_broker
-            && let Some(body) = self.kv.order_topics()
+            && let Some(orders) = self.orders()
         {
-            answer.body = body;
+            answer.body = orders.to_wire().into();
         }
         Ok(catalog::announce(answer, catalogs))
     }

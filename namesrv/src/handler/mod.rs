@@ -9,6 +9,7 @@ mod access;
 mod brokers;
 mod configuration;
 mod kv;
+mod order;
 mod topics;
 
 use std::collections::BTreeSet;
@@ -56,6 +57,7 @@ pub(crate) struct State {
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) kv: KvConfig,
+    pub(crate) changing_order: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
@@ -163,6 +165,7 @@ impl State {
         [
             request::GET_ROUTEINFO_BY_TOPIC,
             request::GET_BROKER_CLUSTER_INFO,
+            request::GET_KV_CONFIG,
         ]
         .contains(&request.code)
             && self.warms_up()

@@ -5,16 +5,15 @@ use minimq_protocol::Command;
 use minimq_protocol::body::Flavour;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest,
+    DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest, WITH_ABSENT_SETS,
 };
 use minimq_protocol::version::V4_9_4;
 
 use super::{Answered, Patience, Refusal, State, done, log};
-use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::registry::UnitList;
 
 impl State {
-    /// Body of answer 105. Takes no lock, and allocates only after a route has changed.
+    /// Body of answer 105. Without order it takes no lock, and allocates only after a route has changed.
     pub(super) fn route(&self, request: &Command) -> Result<Bytes, Refusal> {
         // RocketMQ reports a missing topic name as an unknown topic "null".
         let header = request.header().unwrap_or(GetRouteInfoRequest {
@@ -31,12 +30,21 @@ impl State {
             Flavour::Fastjson
         };
         let order = match config.order_message_enable {
-            true => self.kv.get(ORDER_TOPIC_CONFIG, header.topic),
+            true => self.order_of(header.topic),
             false => None,
         };
-        let body = self.view.route(header.topic).and_then(|route| match order {
-            Some(order) => Some(route.data(Some(order))?.to_json(flavour).into()),
-            None => route.body(flavour),
+        let mut absent = Vec::new();
+        if request.ext.contains(WITH_ABSENT_SETS) {
+            absent = self.catalogs().ordered_queues(header.topic);
+        }
+        let body = self.view.route(header.topic).and_then(|route| {
+            absent.retain(|queues| route.queue_of(&queues.broker_name).is_none());
+            if order.is_none() && absent.is_empty() {
+                return route.body(flavour);
+            }
+            let mut data = route.data(order)?;
+            data.queue_datas.extend(absent);
+            Some(data.to_json(flavour).into())
         });
         body.ok_or_else(|| {
             Refusal::With(

@@ -28,6 +28,7 @@ pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
 /// With this field in request 106, the clusters of the answer also name the broker sets that have recently lost their last address.
+/// In request 105, the route of an ordered topic also has the queues that the catalog gives to sets which are down.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::header::WITH_ABSENT_SETS;
 use minimq_protocol::internal::catalog::map::announces_inactive_set;
 use minimq_protocol::{Command, perm};
 use minimq_remoting::internal::call_in_turn;
@@ -205,9 +206,11 @@ impl Routes {
     }
 
     async fn registered(&self, topic: &str) -> Result<Route> {
-        let answer = self
-            .ask(Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic))
-            .await?;
+        // The keys of an ordered topic also keep their queues at a set that this proxy has never seen.
+        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
+            .with_ext("topic", topic)
+            .with_ext(WITH_ABSENT_SETS, "true");
+        let answer = self.ask(request).await?;
         match answer.code {
             response::TOPIC_NOT_EXIST => Ok(Route::default()),
             _ => Ok(Route::new(

@@ -179,6 +179,8 @@ setting! {
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
+        /// Its order configuration, such as `broker-a:4;broker-b:4`. Only name servers write it.
+        order: Option<String> = "order";
         /// The resize that is under way.
         resize: Option<Resize> = "resize";
         /// Where it is.

@@ -146,6 +146,8 @@ body! {
     pub struct Progress: Standard {
         /// What it has applied, apart from `pending`.
         applied: Version = "applied";
+        /// Whether its release knows the field `order` of a topic. To 0.1.4, an entry with it is pending.
+        knows_order: bool = "knowsOrder";
         /// What it could not apply, each in a line for operators. The leader keeps only the first lines.
         pending: Vec<String> = "pending";
         /// The name of the set.
@@ -160,6 +162,7 @@ impl Progress {
         Self {
             set,
             applied,
+            knows_order: true,
             pending,
         }
     }

@@ -1,0 +1,148 @@
+//! The order configuration in a topic's entry. If several clusters have the topic, one of their entries holds it for all.
+
+use std::collections::BTreeSet;
+
+use minimq_protocol::body::QueueData;
+use minimq_protocol::internal::catalog::entries::{SetState, TopicEntry};
+use minimq_protocol::internal::catalog::map::Proposal;
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use serde::{Deserialize, Serialize};
+
+use super::followers::Followers;
+use super::state::{Catalog, Catalogs};
+
+/// What a name server asks of the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum OrderChange {
+    Set(String),
+    Remove,
+    /// From a name server's own file. It counts only if the entry has none.
+    Adopt(String),
+}
+
+struct ListedTopic<'c> {
+    cluster: &'c str,
+    catalog: &'c Catalog,
+    entry: TopicEntry,
+}
+
+impl Catalogs {
+    fn listed(&self, topic: &str) -> Option<ListedTopic<'_>> {
+        let all = self.clusters().filter_map(|cluster| {
+            let catalog = self.get(cluster)?;
+            Some(ListedTopic {
+                cluster,
+                catalog,
+                entry: catalog.setting(topic)?,
+            })
+        });
+        all.min_by_key(|listed| listed.entry.order.is_none())
+    }
+
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        self.listed(topic).is_some()
+    }
+
+    pub(crate) fn order_of(&self, topic: &str) -> Option<String> {
+        self.listed(topic)?.entry.order
+    }
+
+    /// All topics that have an order configuration, with it.
+    pub(crate) fn orders(&self) -> impl Iterator<Item = (String, String)> {
+        let catalogs = self.clusters().filter_map(|cluster| self.get(cluster));
+        catalogs
+            .flat_map(|catalog| catalog.of_kind(Kind::Topic))
+            // The search spares the decoding of all other entries.
+            .filter(|(_, value)| value.contains("\"order\""))
+            .filter_map(|(topic, _)| Some((topic.to_owned(), self.order_of(topic)?)))
+    }
+
+    /// The queues of an ordered topic at its active sets, whether these run or not.
+    pub(crate) fn ordered_queues(&self, topic: &str) -> Vec<QueueData> {
+        let Some(ListedTopic { catalog, entry, .. }) = self
+            .listed(topic)
+            .filter(|listed| listed.entry.order.is_some())
+        else {
+            return Vec::new();
+        };
+        let active = entry
+            .sets
+            .iter()
+            .filter(|(set, _)| catalog.state_of(set) == SetState::Active);
+        let queues = active.map(|(set, placement)| QueueData {
+            broker_name: set.clone(),
+            perm: placement.perm,
+            read_queue_nums: placement.read,
+            topic_sys_flag: entry.sys_flag,
+            write_queue_nums: placement.write,
+        });
+        queues.collect()
+    }
+
+    /// What is to replace `old` if a tool asks for `wanted`. The stock `updateTopic -c -o true` names every set of the cluster, in an
+    /// order of its own. `None`: it names no active set.
+    pub(crate) fn corrected_order(
+        &self,
+        topic: &str,
+        old: Option<String>,
+        wanted: &str,
+    ) -> Option<String> {
+        let Some(ListedTopic { catalog, entry, .. }) = self.listed(topic) else {
+            return Some(wanted.to_owned());
+        };
+        let mut parts = Vec::from_iter(wanted.split_terminator(';'));
+        // While a resize has paused the topic, that decides alone.
+        if !entry.is_paused() {
+            parts.retain(|part| {
+                part.split_once(':')
+                    .is_some_and(|(set, _)| catalog.state_of(set) == SetState::Active)
+            });
+        }
+        // The same parts in another order would move keys.
+        let has_same_parts = |old: &String| {
+            BTreeSet::from_iter(old.split_terminator(';')) == parts.iter().copied().collect()
+        };
+        (!parts.is_empty()).then(|| {
+            old.filter(has_same_parts)
+                .unwrap_or_else(|| parts.join(";"))
+        })
+    }
+
+    /// The cluster whose catalog takes the change, and the proposal. `None`: no catalog can hold the topic's order now.
+    pub(super) fn propose_order(
+        &self,
+        topic: &str,
+        change: OrderChange,
+        followers: &Followers,
+    ) -> Option<(String, Proposal)> {
+        let ListedTopic {
+            cluster,
+            catalog,
+            mut entry,
+        } = self.listed(topic)?;
+        // A set that is down may have an earlier release. Only an adoption can wait for it.
+        let can_wait = matches!(change, OrderChange::Adopt(_));
+        let is_ready = |set| {
+            catalog.state_of(set) == SetState::Retired
+                || followers.knows_order(cluster, set).unwrap_or(!can_wait)
+        };
+        if entry.order.is_none() && !catalog.of_kind(Kind::Set).all(|(set, _)| is_ready(set)) {
+            return None;
+        }
+        let order = match change {
+            OrderChange::Set(order) => Some(order),
+            OrderChange::Remove => None,
+            OrderChange::Adopt(order) => entry.order.clone().or(Some(order)),
+        };
+        let mut proposal = Proposal::new(&catalog.id);
+        // A full catalog must not keep a topic paused.
+        proposal.is_urgent = entry.is_paused();
+        if order != entry.order {
+            entry.order = order;
+            let key = Kind::Topic.key(topic);
+            let seen = catalog.entries.get(key.as_str())?.revision;
+            proposal.edit(key, seen, Some(entry.encode().0));
+        }
+        Some((cluster.to_owned(), proposal))
+    }
+}
