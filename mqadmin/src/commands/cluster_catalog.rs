@@ -18,7 +18,6 @@ use crate::operations::catalog::applied::{Subject, confirm};
 use crate::operations::catalog::init::{Init, Origin};
 use crate::operations::catalog::join::Candidate;
 use crate::operations::catalog::merge::{CATALOG, Difference};
-use crate::operations::order_config;
 use crate::queries::catalog::{SetStatus, set_statuses};
 use crate::report::{Colour, Report};
 use crate::target::{Target, only_cluster};
@@ -106,27 +105,12 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
     };
     let joined = (!done.joined.is_empty() && !cx.dry_run)
         .then(|| format!("joined: {}", done.joined.join(", ")));
-    let report = merge_report(cx, &done.version, &done.differences, &done.joined)
-        .line(result)
-        .lines(joined)
-        .missing(done.missing);
-    Ok(match done.origin {
-        Origin::Rebuilt(_) => rebuild_order(cx, cluster, report).await,
-        Origin::Merged | Origin::Existing => report,
-    })
-}
-
-/// Order configurations are not in the catalog, but are often lost with it.
-async fn rebuild_order(cx: &Context, cluster: &str, report: Report) -> Report {
-    match order_config::replace_lost(cx, cluster).await {
-        Ok(topics) => report.with_warnings(topics.iter().map(|topic| {
-            format!("the name servers have also lost the order configuration of {topic}, which may have moved its keys: the rebuild makes a new one")
-        })),
-        Err(failure) => report.partly(format!(
-            "the order configurations could not be rebuilt, so check `order` in `mqadmin topic describe`: {}",
-            failure.describe()
-        )),
-    }
+    Ok(
+        merge_report(cx, &done.version, &done.differences, &done.joined)
+            .line(result)
+            .lines(joined)
+            .missing(done.missing),
+    )
 }
 
 async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {

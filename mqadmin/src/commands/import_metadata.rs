@@ -15,15 +15,13 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Applied, Subject, confirm};
 use crate::operations::catalog::topics::no_active_set;
-use crate::operations::order::{warn_of_new_queues, writable_queues};
-use crate::operations::risks::{Risk, warn_of_group, warn_of_topic};
-use crate::operations::shorter_time::shortened_from;
+use crate::operations::risks::{Caller, is_ignored, warn_of_group};
+use crate::operations::topic_plan::TopicPlan;
 use crate::operations::topics::changes_text;
-use crate::queries::placements::{in_catalog, of_first_use};
+use crate::queries::placements::{TopicBySet, in_catalog, of_first_use};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::report::Report;
 use crate::target::Target;
-use crate::text;
 use crate::topology::CatalogView;
 
 /// So many failures are named.
@@ -91,8 +89,11 @@ fn read(path: &str) -> Result<Metadata, Failure> {
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
-                    && policy.kind.as_deref() != Some("EXPONENTIAL")
-                    && Risk::of_retry_policy(policy).is_none()
+                    && policy
+                        .kind
+                        .as_deref()
+                        .is_none_or(|kind| kind == "CUSTOMIZED")
+                    && !is_ignored(policy)
             });
             group
         });
@@ -110,25 +111,25 @@ fn share(queues: &mut i32, masters: usize) {
     }
 }
 
-/// Refuses to take queues away from a topic or to lower its `reserve.time`, because consumers would no longer get some messages.
-async fn check_topic(
+/// `sets` are to get the topic, and are named as in [`TopicPlan`].
+async fn guard(
     cx: &Context,
-    addr: &str,
+    catalog: Option<&CatalogView>,
+    before: &TopicBySet,
+    sets: &[&str],
     topic: &FullTopic,
-    present: Option<&FullTopic>,
-) -> Result<(), String> {
-    if let Some(present) = present.filter(|present| present.read_queue_nums > topic.read_queue_nums)
-    {
-        return Err(format!(
-            "it has {} at {addr}, and would get {}: if you mean that, use updateTopic",
-            text::count(present.read_queue_nums, "queue"),
-            topic.read_queue_nums
-        ));
-    }
-    if let Some((present, hours)) = present.zip(reserve_hours(topic)) {
-        refuse_shorter_time(cx, addr, present, hours).await?;
-    }
-    Ok(())
+) -> Result<(), Failure> {
+    let after = sets
+        .iter()
+        .map(|&set| (set.to_owned(), (*topic.base).clone()));
+    let plan = TopicPlan {
+        name: &topic.topic_name,
+        catalog,
+        before,
+        after: &after.collect(),
+        hours: reserve_hours(topic),
+    };
+    plan.guard(cx, Caller::Import).await
 }
 
 async fn set_topic(
@@ -136,10 +137,10 @@ async fn set_topic(
     addr: &str,
     topic: &FullTopic,
     present: Option<&FullTopic>,
-) -> Result<(), String> {
-    check_topic(cx, addr, topic, present).await?;
-    let set = cx.admin.create_full_topic(addr, topic).await;
-    set.map_err(|error| Failure::describe_error_at(addr, &error))
+) -> Result<(), Failure> {
+    let before = TopicBySet::from_iter(present.map(|topic| (addr.to_owned(), topic.clone())));
+    guard(cx, None, &before, &[addr], topic).await?;
+    Ok(cx.admin.create_full_topic(addr, topic).await?)
 }
 
 /// As [`set_topic`], for `sets` of a catalog in one request.
@@ -148,30 +149,17 @@ async fn place_topic(
     catalog: &CatalogView,
     sets: &[&str],
     topic: &FullTopic,
-) -> Result<(), String> {
-    let failed = |error| Failure::describe_error_at(&catalog.proposer, &error);
-    let copies = match in_catalog(cx, catalog, &topic.topic_name)
-        .await
-        .map_err(failed)?
-    {
+) -> Result<(), Failure> {
+    let before = match in_catalog(cx, catalog, &topic.topic_name).await? {
         Some(copies) => copies,
         None => of_first_use(cx, catalog, &topic.topic_name).await,
     };
-    for (set, present) in &copies {
-        let addr = catalog.master_of(set).ok_or_else(|| {
-            format!("{set} has it, and is down: repeat the command when it is back")
-        })?;
-        if sets.contains(&set.as_str()) {
-            check_topic(cx, addr, topic, Some(present)).await?;
-        } else if let Some(hours) = reserve_hours(topic) {
-            refuse_shorter_time(cx, addr, present, hours).await?;
-        }
-    }
+    guard(cx, Some(catalog), &before, sets, topic).await?;
     let changes = as_changes(topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
-    cx.admin
+    Ok(cx
+        .admin
         .place_topic(&catalog.proposer, topic, changes.as_deref(), sets)
-        .await
-        .map_err(failed)
+        .await?)
 }
 
 /// A request names the changes of attributes, each with its sign.
@@ -180,21 +168,6 @@ fn as_changes(attributes: Option<Attributes>) -> Option<Attributes> {
         .filter(|attributes| !attributes.is_empty())?
         .into_iter();
     Some(all.map(|(key, value)| (format!("+{key}"), value)).collect())
-}
-
-async fn refuse_shorter_time(
-    cx: &Context,
-    addr: &str,
-    present: &FullTopic,
-    hours: i64,
-) -> Result<(), String> {
-    match shortened_from(cx, addr, present, hours).await {
-        Ok(None) => Ok(()),
-        Ok(Some(before)) => Err(format!(
-            "it keeps messages for {before} hours at {addr}, and its reserve.time would become {hours}: if you mean that, use updateTopic"
-        )),
-        Err(error) => Err(Failure::describe_error_at(addr, &error)),
-    }
 }
 
 async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
@@ -229,15 +202,6 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         group.extras.attributes = as_changes(group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
-    topics.iter().for_each(|topic| warn_of_topic(cx, topic));
-    groups.iter().for_each(|group| warn_of_group(cx, group));
-    cx.all(topics, |topic| async {
-        let planned = masters
-            .iter()
-            .map(|addr| (addr.as_str(), writable_queues(topic)));
-        warn_of_new_queues(cx, topic, &planned.collect()).await;
-    })
-    .await;
     let (done, mut missing) = cx
         .each(asked, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;
@@ -247,11 +211,16 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
                     None => set_topic(cx, addr, topic, present.get(&topic.topic_name)).await,
                 })
                 .await;
-            let set_group = async |group| {
-                cx.admin
-                    .create_full_group(addr, group)
-                    .await
-                    .map_err(|error| Failure::describe_error_at(addr, &error))
+            let known = cx
+                .admin
+                .full_groups(addr)
+                .await
+                .unwrap_or_default()
+                .subscription_group_table;
+            let set_group = async |group: &FullGroup| {
+                cx.admin.create_full_group(addr, group).await?;
+                warn_of_group(cx, known.get(&group.group_name), group);
+                Ok(())
             };
             let set_groups = cx.all(groups, &set_group).await;
             let names = topics
@@ -261,7 +230,11 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             let failures = names
                 .zip(set_topics.into_iter().chain(set_groups))
                 .filter_map(|((kind, name), result)| {
-                    Some(format!("{kind} {}: {}", name.escape_debug(), result.err()?))
+                    Some(format!(
+                        "{kind} {}: {}",
+                        name.escape_debug(),
+                        result.err()?.describe_at(addr)
+                    ))
                 });
             Ok(Vec::from_iter(failures))
         })

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
 use serde_json::json;
 
-use super::topics::MAX_QUEUES;
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
@@ -17,7 +17,6 @@ use crate::operations::scaling::moves::Move;
 use crate::operations::scaling::resize::{self, Wanted};
 use crate::operations::scaling::retire;
 use crate::operations::scaling::session::{ScalingArgs, Session};
-use crate::queries::remains::summary;
 use crate::report::Report;
 use crate::text;
 use crate::values::{List, WrongValue, within};
@@ -68,7 +67,7 @@ struct ResizeArgs {
     #[arg(long)]
     ordered: bool,
     /// Undoes a resize while its topic is paused
-    #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread"])]
+    #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread", "max_lag"])]
     abort: bool,
     #[command(flatten)]
     scaling: ScalingArgs,
@@ -138,10 +137,7 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
         )
         .await?
     };
-    let unfinished = (!done.remains.is_empty()).then(|| {
-        let left = summary(&done.remains);
-        format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}")
-    });
+    let unfinished = done.unfinished();
     let result = if args.abort { "as before" } else { "resized" };
     Ok(headline(cx, "topic", topic, result)
         .section("topics", moves_table(&[done.change]))

@@ -6,12 +6,14 @@ use std::str::FromStr;
 use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::{Attributes, TopicConfig};
+use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::{name, perm};
 use serde_json::json;
 
 use super::ranking::list_topics;
 use super::shape::value_of;
 use crate::operations::catalog::topics::PlacedTopic;
+use crate::operations::risks::Caller;
 use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic};
 use crate::target::{Sets, Target};
 use crate::values::{WrongValue, choice, integer, refuse_without, within};
@@ -24,8 +26,6 @@ use crate::queries::ranking::Order;
 use crate::queries::topics::is_of_brokers;
 use crate::report::{Form, Report, warn};
 use crate::text;
-
-pub(super) const MAX_QUEUES: i32 = 65_536;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -226,6 +226,7 @@ pub(super) fn permission(text: &str) -> Result<i32, WrongValue> {
 
 async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
     let update = TopicUpdate {
+        caller: Caller::Flat,
         name: &args.topic,
         read_queues: args.read_queues,
         write_queues: args.write_queues,
@@ -296,9 +297,10 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     let update = TopicUpdate {
         name,
         perm: Some(wanted),
+        patch: true,
         ..TopicUpdate::default()
     };
-    update.warn_of_order(cx, &brokers).await;
+    update.guard_patch(cx, &brokers).await?;
     let (done, mut missing) = cx
         .each(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
@@ -607,7 +609,7 @@ async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
                 .filter(|stored| !cx.dry_run && stored != conf)
                 .map(|stored| {
                     format!(
-                        "{stored} was stored, because draining and retired sets take no messages"
+                        "{stored} was stored, because draining and retired sets take no messages, and the same parts in another order would move keys"
                     )
                 });
             Ok(Report::done(format!(

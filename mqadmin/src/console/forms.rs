@@ -1,12 +1,12 @@
 //! The list of actions, with the fields of their forms.
 
 use maud::{Markup, html};
+use minimq_protocol::internal::limits;
 
 use super::page::Fields;
 use crate::failure::Failure;
-use crate::operations::topics::BROKER_QUEUE_LIMIT;
 
-pub(super) const MAX_QUEUES: i64 = BROKER_QUEUE_LIMIT as i64;
+pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 
 /// A field of a form.
 pub(super) struct Field {

@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handling};
 use crate::operations::groups::{self, GroupUpdate};
 use crate::operations::offsets::{Moved, Reset};
+use crate::operations::risks::Caller;
 use crate::operations::sending::{Sent, TextMessage};
 use crate::operations::topics::{self, TopicUpdate};
 use crate::target::Target;
@@ -52,6 +53,7 @@ async fn create_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
     let name = fields.must("topic")?;
     let queues = Some(fields.parse("queues", queue_count)?);
     let update = TopicUpdate {
+        caller: Caller::Console,
         name,
         read_queues: queues,
         write_queues: queues,
@@ -66,6 +68,7 @@ async fn create_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
 async fn edit_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
     let name = fields.must("topic")?;
     let update = TopicUpdate {
+        caller: Caller::Console,
         name,
         read_queues: fields.parse_optional("readQueueNums", queue_count)?,
         write_queues: fields.parse_optional("writeQueueNums", queue_count)?,

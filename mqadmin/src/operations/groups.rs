@@ -7,7 +7,6 @@ use minimq_protocol::body::{Attributes, FullGroup, RetryPolicy, SubscriptionGrou
 use minimq_protocol::name;
 
 use super::catalog::applied::{Applied, Subject, confirm};
-use super::order::warn_of_unordered_group;
 use super::risks::warn_of_group;
 use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
@@ -117,10 +116,7 @@ impl GroupUpdate<'_> {
                     })
                     .filter(|changes| !changes.is_empty());
                 cx.admin.create_full_group(addr, &group).await?;
-                warn_of_group(cx, &group);
-                if let Ok(Some(before)) = copies.at(addr) {
-                    warn_of_unordered_group(cx, before, &group);
-                }
+                warn_of_group(cx, copies.at(addr).ok().flatten(), &group);
                 Ok::<_, Error>(group)
             })
             .await?;

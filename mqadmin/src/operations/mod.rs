@@ -13,4 +13,5 @@ pub(crate) mod scaling;
 pub(crate) mod sending;
 pub(crate) mod shorter_time;
 mod spreading;
+pub(crate) mod topic_plan;
 pub(crate) mod topics;

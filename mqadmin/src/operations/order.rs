@@ -1,14 +1,16 @@
-//! Warns of changes that can break the order of messages. Producers map a key to one of all writable queues of a topic, so any change of
+//! Finds the changes that can break the order of messages. Producers map a key to one of all writable queues of a topic, so any change of
 //! that list moves keys to other queues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::{FullGroup, FullTopic, TopicConfig};
+use minimq_client::Error;
+use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::perm;
 
+use super::risks::Risk;
 use crate::context::Context;
 
-/// The number of queues that take messages, by the address of a master.
+/// The number of queues that take messages, by set or by the address of its master.
 pub(crate) type WritableQueues<'a> = BTreeMap<&'a str, i32>;
 
 pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
@@ -19,21 +21,34 @@ pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
     }
 }
 
-/// To be called before the change. The sets that `planned` does not name stay as they are.
-pub(crate) async fn warn_of_new_queues(
+pub(super) async fn is_declared_ordered(
     cx: &Context,
-    topic: &FullTopic,
-    planned: &WritableQueues<'_>,
-) {
-    let name = &topic.topic_name;
-    let is_ordered = topic.extras.message_type() == Some("FIFO")
-        || matches!(cx.admin.order_config(name).await, Ok(Some(_)));
-    if is_ordered && moves_keys(cx, name, planned).await && may_have_messages(cx, name).await {
-        cx.reach.warn(format!(
-            "this changes the writable queues of the ordered topic {name}, so a new message can pass an earlier one with the same key. \
-             To keep the order, pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that"
-        ));
+    name: &str,
+    topic: Option<&FullTopic>,
+) -> bool {
+    topic.is_some_and(|topic| topic.extras.message_type() == Some("FIFO"))
+        || matches!(cx.admin.order_config(name).await, Ok(Some(_)))
+}
+
+/// The topics of a master that have a locked queue, or a group with `consumeMessageOrderly`.
+pub(super) async fn consumed_in_order(
+    cx: &Context,
+    master: &str,
+) -> Result<BTreeSet<String>, Error> {
+    let locks = cx.admin.queue_locks(master).await?.locks;
+    let mut topics = BTreeSet::from_iter(locks.into_iter().map(|lock| lock.queue.topic));
+    let mut groups = cx.admin.full_groups(master).await?.subscription_group_table;
+    groups.retain(|_, group| group.extras.consume_message_orderly == Some(true));
+    if !groups.is_empty() {
+        let offsets = cx.admin.all_consumer_offsets(master).await?.offset_table;
+        let readers = offsets.keys().filter_map(|key| key.split_once('@'));
+        topics.extend(
+            readers
+                .filter(|(_, group)| groups.contains_key(*group))
+                .map(|(topic, _)| topic.to_owned()),
+        );
     }
+    Ok(topics)
 }
 
 /// To be called before all topics of these masters are opened or closed for producers.
@@ -53,23 +68,27 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
             );
         }
     }
-    cx.all(&Vec::from_iter(topics.into_values()), |(topic, planned)| {
-        warn_of_new_queues(cx, topic, planned)
-    })
+    cx.all(
+        &Vec::from_iter(topics.into_values()),
+        async |(topic, planned)| {
+            let name = &topic.topic_name;
+            if is_declared_ordered(cx, name, Some(topic)).await
+                && moves_routed_keys(cx, name, planned).await
+                && may_have_messages(cx, name).await
+            {
+                let risk = Risk::MovedKeys { has_catalog: false };
+                cx.reach.warn(format!("topic {name}: {risk}"));
+            }
+        },
+    )
     .await;
 }
 
-pub(crate) fn warn_of_unordered_group(cx: &Context, before: &FullGroup, after: &FullGroup) {
-    let is_ordered = |group: &FullGroup| group.extras.consume_message_orderly == Some(true);
-    if is_ordered(before) && !is_ordered(after) {
-        cx.reach.warn(format!(
-            "this turns consumeMessageOrderly off, so group {} no longer gets messages in order",
-            after.group_name
-        ));
-    }
-}
-
-async fn moves_keys(cx: &Context, topic: &str, planned: &WritableQueues<'_>) -> bool {
+pub(super) async fn moves_routed_keys(
+    cx: &Context,
+    topic: &str,
+    planned: &WritableQueues<'_>,
+) -> bool {
     let Ok(route) = cx.admin.topic_route(topic).await else {
         return false;
     };
@@ -82,6 +101,11 @@ async fn moves_keys(cx: &Context, topic: &str, planned: &WritableQueues<'_>) -> 
             .find(|queues| queues.broker_name == set && perm::is_writable(queues.perm));
         before.insert(addr, queues.map_or(0, |queues| queues.write_queue_nums));
     }
+    moves_keys(before, planned)
+}
+
+/// The sets that `planned` does not name stay as they are.
+pub(super) fn moves_keys<'a>(mut before: WritableQueues<'a>, planned: &WritableQueues<'a>) -> bool {
     let mut after = before.clone();
     after.extend(planned);
     before.retain(|_, count| *count > 0);
@@ -90,7 +114,7 @@ async fn moves_keys(cx: &Context, topic: &str, planned: &WritableQueues<'_>) -> 
     before != after && !before.is_empty() && !after.is_empty()
 }
 
-async fn may_have_messages(cx: &Context, topic: &str) -> bool {
+pub(super) async fn may_have_messages(cx: &Context, topic: &str) -> bool {
     let Ok(stats) = cx.admin.topic_stats(topic).await else {
         return true;
     };

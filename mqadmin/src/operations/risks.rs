@@ -1,99 +1,131 @@
-//! The settings of topics and groups that brokers accept, although they cost messages or do not work as written. Every command gets
-//! them from here, and chooses only its reaction: `apply` refuses them, and the others warn.
+//! The changes of topics and groups that brokers accept, although they cost messages, break their order or do not work as written.
+//! [`Risk::reaction`] says what each kind of command does about them.
 
-use std::fmt;
+use minimq_protocol::body::{FullGroup, RetryPolicy};
 
-use minimq_protocol::body::{FullGroup, RetryPolicy, TopicConfig};
-
-use super::order::writable_queues;
 use crate::context::Context;
+use crate::text;
 
-pub(crate) enum Risk {
-    UnreadQueues {
-        written: i32,
-        read: i32,
-    },
-    NoRetryQueue,
-    /// With the rule that it breaks.
-    FaultyRetryPolicy(&'static str),
+/// The kind of command that makes a change.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// Such as `updateTopic`, which behaves as in RocketMQ.
+    #[default]
+    Flat,
+    /// Such as `topic alter`.
+    Verb,
+    #[cfg_attr(not(feature = "console"), expect(dead_code))]
+    Console,
+    Import,
+    Apply,
 }
 
-impl fmt::Display for Risk {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnreadQueues { written, read } => write!(
-                out,
-                "{written} queues are written and {read} are read, so nobody gets the messages of the others"
-            ),
-            Self::NoRetryQueue => {
-                out.write_str("without a retry queue, failed messages are dropped")
-            }
-            Self::FaultyRetryPolicy(rule) => out.write_str(rule),
-        }
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reaction {
+    Warn,
+    /// `apply` can be told to go on, with `--allow-loss`.
+    Refuse,
+    /// The change is made by the steps of `topic resize`.
+    Resize,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Risk {
+    #[error(
+        "{written} queues are written and {read} are read, so nobody gets the messages of the others"
+    )]
+    UnreadQueues { written: i32, read: i32 },
+    #[error("only {after} of {before} queues would still be read")]
+    FewerQueues { before: i32, after: i32 },
+    #[error(
+        "the queues that go still have messages ({summary}). `mqadmin topic resize` keeps them readable until those are gone"
+    )]
+    HiddenMessages { summary: String },
+    #[error("messages would no longer be kept for {}", text::hours(*old_hours))]
+    ShorterTime { old_hours: i64 },
+    #[error("{set} is down or does not tell, and may keep messages for longer now")]
+    UnknownTime { set: String },
+    #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same key. To keep the order, {}",
+        if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that" })]
+    MovedKeys { has_catalog: bool },
+    #[error("its sends stay paused until `mqadmin topic resize` or `broker drain` has finished")]
+    StillPaused,
+    #[error("without a retry queue, failed messages are dropped")]
+    NoRetryQueue,
+    #[error("exponentialRetryPolicy needs `type: EXPONENTIAL`")]
+    IgnoredRetryPolicy,
+    #[error("this turns consumeMessageOrderly off, so the group no longer gets messages in order")]
+    UnorderedGroup,
 }
 
 impl Risk {
-    /// A topic that was at least as bad `before` has no new risk.
-    pub(crate) fn of_queues(before: Option<&TopicConfig>, after: &TopicConfig) -> Option<Self> {
-        let unread = |topic: &TopicConfig| {
-            writable_queues(topic)
-                .saturating_sub(topic.read_queue_nums)
-                .max(0)
-        };
-        (unread(after) > before.map_or(0, unread)).then_some(Self::UnreadQueues {
-            written: after.write_queue_nums,
-            read: after.read_queue_nums,
-        })
+    pub(crate) fn reaction(&self, caller: Caller) -> Reaction {
+        use Caller::{Apply, Console, Import, Verb};
+        match (self, caller) {
+            (Self::MovedKeys { has_catalog: true }, Verb | Apply) => Reaction::Resize,
+            // A page cannot wait for a resize.
+            (Self::MovedKeys { has_catalog: true }, Console) => Reaction::Refuse,
+            (Self::MovedKeys { .. } | Self::StillPaused | Self::UnorderedGroup, _) => {
+                Reaction::Warn
+            }
+            (Self::HiddenMessages { .. }, Verb | Console) | (_, Apply) => Reaction::Refuse,
+            (risk, Import) if risk.concerns_stored_messages() => Reaction::Refuse,
+            _ => Reaction::Warn,
+        }
     }
 
-    pub(crate) fn of_retry_queues(before: Option<&FullGroup>, after: &FullGroup) -> Option<Self> {
-        let had_queue = before.is_none_or(|group| group.retry_queue_nums > 0);
-        (had_queue && after.retry_queue_nums == 0).then_some(Self::NoRetryQueue)
+    /// Whether it is harmless in an empty topic.
+    pub(super) fn concerns_stored_messages(&self) -> bool {
+        matches!(
+            self,
+            Self::FewerQueues { .. } | Self::ShorterTime { .. } | Self::UnknownTime { .. }
+        )
     }
 
-    pub(crate) fn of_retry_policy(policy: &RetryPolicy) -> Option<Self> {
-        let listed = policy.customized.clone().unwrap_or_default().next;
-        let growing = policy.exponential.clone().unwrap_or_default();
-        let mut pauses = listed
-            .iter()
-            .flatten()
-            .chain(&growing.initial)
-            .chain(&growing.max);
-        let rule = match policy.kind.as_deref() {
-            Some(kind) if !["CUSTOMIZED", "EXPONENTIAL"].contains(&kind) => {
-                "type must be CUSTOMIZED or EXPONENTIAL"
+    /// The keys of a cluster file that lead from a topic or group to the cause.
+    pub(crate) fn keys(&self) -> &'static [&'static str] {
+        match self {
+            Self::UnreadQueues { .. } | Self::MovedKeys { .. } | Self::StillPaused => {
+                &["writeQueueNums"]
             }
-            None if policy.exponential.is_some() => {
-                "exponentialRetryPolicy needs `type: EXPONENTIAL`"
-            }
-            _ if listed.as_ref().is_some_and(Vec::is_empty) => "next must list at least one pause",
-            _ if pauses.any(|ms| *ms < 0) => "a pause must be at least 0",
-            _ if growing.multiplier.is_some_and(|factor| factor < 1) => {
-                "multiplier must be at least 1"
-            }
-            _ => return None,
-        };
-        Some(Self::FaultyRetryPolicy(rule))
+            Self::FewerQueues { .. } | Self::HiddenMessages { .. } => &["readQueueNums"],
+            Self::ShorterTime { .. } | Self::UnknownTime { .. } => &["attributes", "reserve.time"],
+            Self::NoRetryQueue => &["retryQueueNums"],
+            Self::IgnoredRetryPolicy => &["groupRetryPolicy"],
+            Self::UnorderedGroup => &["consumeMessageOrderly"],
+        }
+    }
+
+    /// What the group had `before` is no new risk.
+    pub(crate) fn of_group(before: Option<&FullGroup>, after: &FullGroup) -> Vec<Self> {
+        let is_new = |holds: fn(&FullGroup) -> bool| holds(after) && !before.is_some_and(holds);
+        let mut risks = Vec::new();
+        if is_new(|group| group.retry_queue_nums == 0) {
+            risks.push(Self::NoRetryQueue);
+        }
+        if is_new(|group| {
+            group
+                .extras
+                .group_retry_policy
+                .as_ref()
+                .is_some_and(is_ignored)
+        }) {
+            risks.push(Self::IgnoredRetryPolicy);
+        }
+        if before.is_some() && is_new(|group| group.extras.consume_message_orderly != Some(true)) {
+            risks.push(Self::UnorderedGroup);
+        }
+        risks
     }
 }
 
-pub(crate) fn warn_of_topic(cx: &Context, topic: &TopicConfig) {
-    if let Some(risk) = Risk::of_queues(None, topic) {
-        cx.reach.warn(format!(
-            "topic {}: {risk}: `topic alter --queues` sets both numbers",
-            topic.topic_name
-        ));
-    }
+pub(crate) fn is_ignored(policy: &RetryPolicy) -> bool {
+    policy.kind.is_none() && policy.exponential.is_some()
 }
 
-pub(crate) fn warn_of_group(cx: &Context, group: &FullGroup) {
-    let policy = group.extras.group_retry_policy.as_ref();
-    let risks = [
-        Risk::of_retry_queues(None, group),
-        policy.and_then(Risk::of_retry_policy),
-    ];
-    for risk in risks.into_iter().flatten() {
-        cx.reach.warn(format!("group {}: {risk}", group.group_name));
+/// For all commands but `apply`.
+pub(crate) fn warn_of_group(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
+    for risk in Risk::of_group(before, after) {
+        cx.reach.warn(format!("group {}: {risk}", after.group_name));
     }
 }

@@ -1,11 +1,11 @@
 //! Creates, changes and deletes topics.
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, Planned};
-use super::order::{WritableQueues, warn_of_new_queues, writable_queues};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
-use super::risks::warn_of_topic;
+use super::risks::Caller;
 use super::shorter_time;
 use super::spreading::Copies;
+use super::topic_plan::TopicPlan;
 
 use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_changes};
@@ -18,9 +18,6 @@ use crate::question;
 use crate::target::Target;
 use crate::topology::CatalogView;
 
-/// Most queues that a broker gives a topic.
-pub(crate) const BROKER_QUEUE_LIMIT: i32 = 16_384;
-
 const DEFAULT_QUEUES: i32 = 8;
 /// Bits of `topicSysFlag`.
 const UNIT: i32 = 1;
@@ -28,6 +25,7 @@ const HAS_UNIT_SUB: i32 = 2;
 
 #[derive(Default)]
 pub(crate) struct TopicUpdate<'u> {
+    pub(crate) caller: Caller,
     pub(crate) name: &'u str,
     pub(crate) read_queues: Option<i32>,
     pub(crate) write_queues: Option<i32>,
@@ -118,30 +116,34 @@ impl TopicUpdate<'_> {
         self.applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone()))
     }
 
-    /// Gives the warning of [`run`](Self::run), for a caller that patches the existing copies itself.
-    pub(crate) async fn warn_of_order(&self, cx: &Context, brokers: &[String]) {
-        let copies = Copies::<FullTopic>::read(cx, brokers, self.name).await;
-        let holders = brokers
-            .iter()
-            .filter(|addr| matches!(copies.at(addr), Ok(Some(_))));
-        Self {
-            patch: true,
-            ..*self
-        }
-        .warn_at(cx, &copies, &Vec::from_iter(holders.cloned()))
-        .await;
+    /// Gives the warnings of [`run`](Self::run), for a caller that patches the existing copies itself.
+    pub(crate) async fn guard_patch(
+        &self,
+        cx: &Context,
+        masters: &[String],
+    ) -> Result<(), Failure> {
+        let copies = Copies::<FullTopic>::read(cx, masters, self.name).await;
+        let mut holders = masters.to_vec();
+        holders.retain(|addr| matches!(copies.at(addr), Ok(Some(_))));
+        self.guard_at(cx, &copies, &holders).await
     }
 
-    async fn warn_at(&self, cx: &Context, copies: &Copies<FullTopic>, brokers: &[String]) {
-        let planned = brokers.iter().filter_map(|addr| {
-            Some((
-                addr.as_str(),
-                writable_queues(&self.planned(copies, addr).ok()?),
-            ))
-        });
-        if let Some(topic) = copies.model() {
-            warn_of_new_queues(cx, topic, &WritableQueues::from_iter(planned)).await;
-        }
+    async fn guard_at(
+        &self,
+        cx: &Context,
+        copies: &Copies<FullTopic>,
+        masters: &[String],
+    ) -> Result<(), Failure> {
+        let before = |addr: &String| Some((addr.clone(), copies.at(addr).ok()??.clone()));
+        let after = |addr: &String| Some((addr.clone(), self.planned(copies, addr).ok()?));
+        let plan = TopicPlan {
+            name: self.name,
+            catalog: None,
+            before: &masters.iter().filter_map(before).collect(),
+            after: &masters.iter().filter_map(after).collect(),
+            hours: hours_in(self.attributes),
+        };
+        plan.guard(cx, self.caller).await
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
@@ -150,14 +152,10 @@ impl TopicUpdate<'_> {
             attributes: changes.as_deref(),
             ..*self
         };
-        let done = match PlacedTopic::read(cx, target, self.name).await? {
-            Some(before) => update.run_in_catalog(cx, target, &before).await?,
-            None => update.run_at_each_master(cx, target).await?,
-        };
-        for stored in &done.stored {
-            warn_of_topic(cx, &stored.topic);
+        match PlacedTopic::read(cx, target, self.name).await? {
+            Some(before) => update.run_in_catalog(cx, target, &before).await,
+            None => update.run_at_each_master(cx, target).await,
         }
-        Ok(done)
     }
 
     async fn run_in_catalog(
@@ -171,20 +169,22 @@ impl TopicUpdate<'_> {
         } = *self;
         let mut planned = self.planned_in_catalog(before)?;
         refuse_unlimited_time(attributes, before.copies.values())?;
-        self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
-            .await?;
-        if let Some(model) = before.copies.values().next() {
-            let queues = before
-                .by_master(&planned)
-                .map(|(addr, topic)| (addr.as_str(), writable_queues(topic)));
-            warn_of_new_queues(cx, model, &queues.collect()).await;
-        }
         let spreads =
             !before.copies.is_empty() && planned.keys().any(|set| !before.copies.contains_key(set));
         let step = self.order_step(cx, spreads).await?;
         // Attributes concern all sets, also with -b.
         let holders = before.masters_of(before.copies.keys());
         self.confirm_shorter_time(cx, &holders, holders.len() < before.copies.len())
+            .await?;
+        let plan = TopicPlan {
+            name,
+            catalog: Some(&before.catalog),
+            before: &before.copies,
+            after: &planned,
+            hours: hours_in(attributes),
+        };
+        plan.guard(cx, self.caller).await?;
+        self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
             .await?;
         let applied = before.place(cx, &mut planned, attributes).await?;
         let attributes = match attributes {
@@ -320,7 +320,7 @@ impl TopicUpdate<'_> {
         if patch {
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
-        self.warn_at(cx, copies, &brokers).await;
+        self.guard_at(cx, copies, &brokers).await?;
         let spreads = copies.is_lacking() && copies.model().is_some();
         let step = self.order_step(cx, spreads).await?;
         self.confirm_shorter_time(cx, &brokers, false).await?;
@@ -464,8 +464,8 @@ async fn keep_unread_queues(
     for queue in dropped {
         if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
             return Err(Failure::Refused(format!(
-                "queue {} of {name} at {} holds messages that no group has read: lower --writeQueueNums first, and --readQueueNums when \
-                 they are consumed, with `updateTopic --patch`. `mqadmin purgeTopic` gives them up",
+                "queue {} of {name} at {} holds messages that no group has read: lower writeQueueNums first, and readQueueNums when \
+                 they are consumed, with `mqadmin topic alter --set`. `mqadmin purgeTopic` gives them up",
                 queue.queue_id, queue.broker_name
             )));
         }
@@ -473,14 +473,21 @@ async fn keep_unread_queues(
     Ok(())
 }
 
+/// The `reserve.time` that these changes of attributes set.
+fn hours_in(changes: Option<&str>) -> Option<i64> {
+    attribute_changes(changes?)
+        .ok()?
+        .get("+reserve.time")?
+        .parse()
+        .ok()
+}
+
 /// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
 fn refuse_unlimited_time<'t>(
     changes: Option<&str>,
     mut known: impl Iterator<Item = &'t FullTopic>,
 ) -> Result<(), Failure> {
-    let changes = changes.and_then(|text| attribute_changes(text).ok());
-    let hours = changes.and_then(|changes| changes.get("+reserve.time")?.parse::<i64>().ok());
-    let Some(hours @ (-1 | 0)) = hours else {
+    let Some(hours @ (-1 | 0)) = hours_in(changes) else {
         return Ok(());
     };
     if known.any(|known| reserve_hours(known) > Some(0)) {

@@ -1,17 +1,16 @@
 //! Plans the section `groups`, without their filters.
 
-use minimq_protocol::body::{FullGroup, RetryPolicy, SubscriptionGroupConfig};
+use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
 
-use super::attributes::OF_GROUPS;
 use super::format::Group;
 use super::plan::{Plan, Request, signed_changes};
 use super::state::SetState;
 use crate::commands::groups::retry_policy;
-use crate::commands::topics::MAX_QUEUES;
 use crate::context::Context;
 use crate::operations::groups::GroupUpdate;
-use crate::operations::order::warn_of_unordered_group;
 use crate::operations::risks::Risk;
 use crate::queries::settings::of_group;
 
@@ -22,7 +21,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
     let update = checked_update(plan, name, entry);
     let attributes = plan.checked_attributes(
         &["groups", name, "attributes"],
-        OF_GROUPS,
+        Owner::Group,
         &entry.attributes,
     );
     let default = FullGroup::from(SubscriptionGroupConfig::new(name));
@@ -45,9 +44,12 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             .attributes
             .get_or_insert_default()
             .extend(attributes.clone());
-        warn_of_unordered_group(cx, base, &after);
-        if let Some(risk) = Risk::of_retry_queues(Some(base), &after) {
-            plan.loss(&["groups", name, "retryQueueNums"], risk);
+        if let Err(error) = check_group(&after) {
+            plan.mistake(&["groups", name, error.key()], error);
+        }
+        for risk in Risk::of_group(Some(base), &after) {
+            let path = [&["groups", name], risk.keys()].concat();
+            plan.risk(cx, &format!("group {name}"), &path, &risk);
         }
         let mut settings = of_group(&after);
         if before.is_none() {
@@ -76,22 +78,11 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
 }
 
 fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'static> {
-    for (key, number, max) in [
-        ("retryQueueNums", entry.retry_queue_nums, MAX_QUEUES),
-        ("retryMaxTimes", entry.retry_max_times, i32::MAX),
-        (
-            "consumeTimeoutMinute",
-            entry.consume_timeout_minute,
-            i32::MAX,
-        ),
-        ("brokerId", entry.broker_id, i32::MAX),
-        (
-            "whichBrokerWhenConsumeSlowly",
-            entry.which_broker_when_consume_slowly,
-            i32::MAX,
-        ),
-    ] {
-        plan.check_number(&["groups", name, key], number, max);
+    if let Some(minutes @ ..0) = entry.consume_timeout_minute {
+        plan.mistake(
+            &["groups", name, "consumeTimeoutMinute"],
+            format!("is {minutes}, it must be at least 0"),
+        );
     }
     let policy = entry.group_retry_policy.as_ref();
     GroupUpdate {
@@ -108,17 +99,9 @@ fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'st
         retry_policy: policy.and_then(|policy| {
             plan.check(
                 &["groups", name, "groupRetryPolicy"],
-                checked_policy(policy),
+                retry_policy(&policy.to_string()).map_err(|failure| failure.describe()),
             )
         }),
         ..GroupUpdate::default()
-    }
-}
-
-fn checked_policy(given: &serde_json::Value) -> Result<RetryPolicy, String> {
-    let policy = retry_policy(&given.to_string()).map_err(|failure| failure.describe())?;
-    match Risk::of_retry_policy(&policy) {
-        Some(risk) => Err(risk.to_string()),
-        None => Ok(policy),
     }
 }

@@ -1,7 +1,6 @@
 //! A cluster as a YAML file. `diff` and `apply` read the file (`source`, `format`) and the cluster (`state`), and make a `plan` from
 //! both, section by section. `apply` sends it (`requests`), and plans again to see that nothing is left.
 
-mod attributes;
 mod export;
 mod filters;
 mod format;
@@ -26,6 +25,7 @@ use self::source::Source;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::scaling::resize::resize_to;
 use crate::report::Report;
 use crate::text;
 
@@ -79,8 +79,9 @@ struct ApplyArgs {
 }
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
-    let sets = state::read(cx, cluster.name.as_deref(), None).await?.sets;
-    let document = export::document(cx, &sets).await?;
+    let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
+    state.forget_leaving_topics();
+    let document = export::document(cx, &state.sets).await?;
     let text = serde_yaml_ng::to_string(&document)
         .map_err(|error| Failure::Refused(format!("cannot write YAML: {error}")))?;
     Ok(Report::new(document).paragraph(&text))
@@ -146,6 +147,11 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     let plan = make_plan(cx, &source, &args.cluster).await?;
     if !allow_loss {
         source.refuse(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
+    }
+    if let Some(catalog) = &plan.catalog {
+        for (topic, planned) in &plan.resizes {
+            resize_to(cx, &catalog.cluster, topic, planned).await?;
+        }
     }
     let mut sent = requests::send(cx, &plan).await;
     if sent.failures.is_empty() && !sent.done.is_empty() {

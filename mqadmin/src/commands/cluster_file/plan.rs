@@ -1,19 +1,23 @@
 //! The changes that make a cluster match a file, and what speaks against them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use bytes::Bytes;
 use minimq_protocol::body::{
     AclInfo, Attributes, FilterAttachment, FullGroup, FullTopic, UserInfo,
 };
+use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 
-use super::attributes::{Attribute, checked};
 use super::source::Remark;
 use super::state::SetState;
+use crate::context::Context;
 use crate::context::Place;
+use crate::operations::catalog::topics::Planned;
+use crate::operations::risks::{Caller, Reaction, Risk};
 use crate::queries::settings::{Settings, differing_keys, value_text};
 use crate::topology::CatalogView;
+use crate::when::whole_hours;
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -21,6 +25,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     pub(super) mistakes: Vec<Remark>,
     pub(super) losses: Vec<Remark>,
+    /// The ordered topics whose queues change. They are resized before any other change.
+    pub(super) resizes: BTreeMap<String, Planned>,
     pub(super) catalog: Option<CatalogView>,
 }
 
@@ -105,6 +111,7 @@ impl Plan {
         self.changes.extend(part.changes);
         self.mistakes.extend(part.mistakes);
         self.losses.extend(part.losses);
+        self.resizes.extend(part.resizes);
     }
 
     pub(super) fn mistake(&mut self, path: &[&str], text: impl Display) {
@@ -120,23 +127,44 @@ impl Plan {
         result.map_err(|error| self.mistake(path, error)).ok()
     }
 
-    pub(super) fn check_number(&mut self, path: &[&str], number: Option<i32>, max: i32) {
-        if let Some(number) = number.filter(|number| !(0..=max).contains(number)) {
-            self.mistake(path, format!("is {number}, it must be from 0 to {max}"));
+    /// `path` leads to the cause. Returns what `apply` does about it.
+    pub(super) fn risk(
+        &mut self,
+        cx: &Context,
+        subject: &str,
+        path: &[&str],
+        risk: &Risk,
+    ) -> Reaction {
+        let reaction = risk.reaction(Caller::Apply);
+        match (reaction, risk) {
+            (Reaction::Refuse, Risk::IgnoredRetryPolicy) => self.mistake(path, risk),
+            (Reaction::Refuse, _) => self.loss(path, risk),
+            (Reaction::Warn, _) => cx.reach.warn(format!("{subject}: {risk}")),
+            (Reaction::Resize, _) => cx.reach.warn(format!(
+                "{subject} is ordered, so `apply` pauses its sends while it changes the queues"
+            )),
         }
+        reaction
     }
 
+    /// The valid attributes, as a broker stores them.
     pub(super) fn checked_attributes(
         &mut self,
         path: &[&str],
-        known: &[Attribute],
+        owner: Owner,
         given: &Attributes,
     ) -> Attributes {
         let valid = given.iter().filter_map(|(key, value)| {
-            Some((
-                key.clone(),
-                self.check(&[path, &[key]].concat(), checked(known, key, value))?,
-            ))
+            let hours = || {
+                whole_hours(value)
+                    .filter(|_| key == RESERVE_TIME.key)?
+                    .try_into()
+                    .ok()
+            };
+            let number = value.parse::<i64>().ok().or_else(hours);
+            let value = number.map_or_else(|| value.clone(), |number| number.to_string());
+            self.check(&[path, &[key]].concat(), owner.check(key, &value))?;
+            Some((key.clone(), value))
         });
         valid.collect()
     }

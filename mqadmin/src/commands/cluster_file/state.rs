@@ -54,6 +54,24 @@ impl ClusterState {
             .is_none_or(|catalog| catalog.is_active(&set.master.broker))
     }
 
+    /// Whether a drain or a resize has given this set's share of a topic to other sets.
+    pub(super) fn is_leaving(&self, set: &SetState, topic: &str) -> bool {
+        let write_queues =
+            |set: &SetState| set.topics.get(topic).map(|topic| topic.write_queue_nums);
+        self.catalog.is_some()
+            && write_queues(set) == Some(0)
+            && self.sets.iter().any(|other| write_queues(other) > Some(0))
+    }
+
+    /// For an export: the queues that are only read to their end say nothing about the topic.
+    pub(super) fn forget_leaving_topics(&mut self) {
+        for index in 0..self.sets.len() {
+            let mut topics = self.sets[index].topics.clone();
+            topics.retain(|name, _| !self.is_leaving(&self.sets[index], name));
+            self.sets[index].topics = topics;
+        }
+    }
+
     /// Adds the sets that are down. They will have the catalog's placements, and otherwise what any running set has.
     async fn add_stopped_sets(&mut self, cx: &Context, file: &ClusterFile) -> Result<(), Error> {
         let Some(catalog) = &self.catalog else {

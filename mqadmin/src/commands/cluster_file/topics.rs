@@ -3,29 +3,24 @@
 use std::slice;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
 
-use super::attributes::OF_TOPICS;
 use super::format::Topic;
 use super::plan::{Plan, Request, signed_changes};
 use super::state::{ClusterState, SetState};
-use crate::commands::topics::MAX_QUEUES;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::operations::order::{WritableQueues, warn_of_new_queues, writable_queues};
+use crate::operations::catalog::topics::Planned;
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
-use crate::operations::risks::Risk;
-use crate::operations::shorter_time::shortened_from;
+use crate::operations::risks::Reaction;
+use crate::operations::topic_plan::TopicPlan;
 use crate::operations::topics::{TopicUpdate, new_topic};
 use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_of_brokers, reserve_hours};
-use crate::text;
-
-const MAX_PERM: i32 = 7;
-const MAX_SYS_FLAG: i32 = 3;
 
 pub(super) async fn plan(
     cx: &Context,
@@ -38,23 +33,32 @@ pub(super) async fn plan(
     check(plan, sets, name, entry);
     let attributes = plan.checked_attributes(
         &["topics", name, "attributes"],
-        OF_TOPICS,
+        Owner::Topic,
         &entry.attributes,
     );
     let model = sets.iter().find_map(|set| set.topics.get(name));
-    let mut resized = WritableQueues::new();
+    let mut planned = Planned::new();
+    let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
-    let chosen = chosen_sets(plan, state, name, entry);
-    if let Some(hours) = attributes
-        .get("reserve.time")
-        .and_then(|hours| hours.parse().ok())
+    let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
+    let id_of = |set: &SetState| match catalog {
+        Some(_) => set.master.broker.clone(),
+        None => set.master.addr.clone(),
+    };
+    let mut chosen = chosen_sets(plan, state, name, entry);
+    if entry.sets.is_none()
+        && model.is_some()
+        && chosen.iter().any(|set| !set.topics.contains_key(name))
+        && let Some(catalog) = catalog
+        && cx
+            .admin
+            .topic_entry(&catalog.proposer, name)
+            .await?
+            .is_some()
     {
-        // With a catalog, attributes concern all sets.
-        for set in sets.iter().filter(|set| {
-            state.catalog.is_some() || chosen.iter().any(|other| other.master == set.master)
-        }) {
-            find_shorter_time(cx, plan, set, name, hours).await?;
-        }
+        // A repeat must not undo a resize, nor move keys to a new set.
+        chosen.retain(|set| set.topics.contains_key(name));
+        cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
     }
     for set in chosen {
         let before = set.topics.get(name);
@@ -72,11 +76,15 @@ pub(super) async fn plan(
         {
             plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
         }
-        find_lost_queues(plan, set, entry, &after);
-        if before.map(|topic| writable_queues(topic)) != Some(writable_queues(&after)) {
-            resized.insert(&set.master.addr, writable_queues(&after));
+        let is_named = entry.sets.is_some() && state.is_active(set);
+        if let Some(before) = before.filter(|_| !is_named && state.is_leaving(set, name)) {
+            let queues = Arc::make_mut(&mut after.base);
+            queues.read_queue_nums = before.read_queue_nums;
+            queues.write_queue_nums = 0;
         }
-        if state.is_active(set) {
+        is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
+        planned.insert(id_of(set), (*after.base).clone());
+        if (after.write_queue_nums > 0 || !state.is_leaving(set, name)) && state.is_active(set) {
             write_queues.insert(&*set.master.broker, after.write_queue_nums);
         }
         let settings = of_topic(&after);
@@ -84,6 +92,9 @@ pub(super) async fn plan(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
             after.extras.attributes,
         );
+        if let Err(error) = check_topic(&after) {
+            plan.mistake(&path_of(name, entry, &[error.key()]), error);
+        }
         plan.change(
             Some(set),
             format!("topic {name}"),
@@ -92,11 +103,25 @@ pub(super) async fn plan(
             Request::Topic(after),
         );
     }
-    let resized_topic = model.filter(|_| !resized.is_empty());
-    if let Some(topic) = resized_topic {
-        warn_of_new_queues(cx, topic, &resized).await;
+    let copies = sets
+        .iter()
+        .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
+    let change = TopicPlan {
+        name,
+        catalog,
+        before: &copies.collect(),
+        after: &planned,
+        hours: attributes
+            .get("reserve.time")
+            .and_then(|hours| hours.parse().ok()),
+    };
+    for risk in change.risks(cx).await {
+        let path = path_of(name, entry, risk.keys());
+        if plan.risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
+            plan.resizes.insert(name.to_owned(), planned.clone());
+        }
     }
-    if entry.order.is_some() || resized_topic.is_some() {
+    if entry.order.is_some() || model.is_some() && is_resized {
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
@@ -144,26 +169,12 @@ fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
             "brokers keep this topic for themselves: choose another name",
         );
     }
-    if is_topic_of_group(name) && entry.attributes.keys().any(|key| key != "reserve.time") {
-        plan.mistake(
-            &["topics", name, "attributes"],
-            "a retry or dead-letter topic takes only reserve.time",
-        );
-    }
+
     if entry.queues.is_some() && entry.read_queue_nums.or(entry.write_queue_nums).is_some() {
         plan.mistake(
             &["topics", name, "queues"],
             "give either queues, or readQueueNums and writeQueueNums",
         );
-    }
-    for (key, number, max) in [
-        ("queues", entry.queues, MAX_QUEUES),
-        ("readQueueNums", entry.read_queue_nums, MAX_QUEUES),
-        ("writeQueueNums", entry.write_queue_nums, MAX_QUEUES),
-        ("perm", entry.perm, MAX_PERM),
-        ("topicSysFlag", entry.topic_sys_flag, MAX_SYS_FLAG),
-    ] {
-        plan.check_number(&["topics", name, key], number, max);
     }
 }
 
@@ -185,64 +196,14 @@ fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> Full
     topic
 }
 
-fn find_lost_queues(plan: &mut Plan, set: &SetState, entry: &Topic, after: &FullTopic) {
-    let name = &after.topic_name;
-    let before = set.topics.get(name);
-    if let Some(risk) = Risk::of_queues(before.map(|topic| &*topic.base), after) {
-        plan.loss(&["topics", name, "writeQueueNums"], risk);
-    }
-    let Some(before) = before else { return };
-    if after.read_queue_nums < before.read_queue_nums {
-        let key = if entry.queues.is_some() {
-            "queues"
-        } else {
-            "readQueueNums"
-        };
-        plan.loss(
-            &["topics", name, key],
-            format!(
-                "only {} of {} queues would still be read",
-                after.read_queue_nums, before.read_queue_nums
-            ),
-        );
-    }
-}
-
-async fn find_shorter_time(
-    cx: &Context,
-    plan: &mut Plan,
-    set: &SetState,
-    name: &str,
-    hours: i64,
-) -> Result<(), Failure> {
-    let path = ["topics", name, "attributes", "reserve.time"];
-    let Some(before) = set
-        .topics
-        .get(name)
-        .filter(|before| reserve_hours(before) != Some(hours))
-    else {
-        return Ok(());
-    };
-    if set.is_down() {
-        if !reserve_hours(before).is_some_and(|old_hours| (1..hours).contains(&old_hours)) {
-            plan.loss(
-                &path,
-                format!(
-                    "{} is down, and may keep messages for longer now",
-                    set.master.broker
-                ),
-            );
+/// Where the file has a setting.
+fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
+    match keys {
+        ["readQueueNums" | "writeQueueNums"] if entry.queues.is_some() => {
+            vec!["topics", name, "queues"]
         }
-    } else if let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await? {
-        plan.loss(
-            &path,
-            format!(
-                "messages would no longer be kept for {}",
-                text::hours(old_hours)
-            ),
-        );
+        _ => [&["topics", name], keys].concat(),
     }
-    Ok(())
 }
 
 /// An order configuration follows the queues of its topic. Other sets keep their parts.

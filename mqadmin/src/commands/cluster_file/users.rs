@@ -3,9 +3,9 @@
 
 use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
+use minimq_protocol::internal::attributes::Owner;
 use serde_json::json;
 
-use super::attributes::OF_ACCOUNTS;
 use super::format::{ClusterFile, PolicyEntry, User};
 use super::plan::{Plan, Request, signed_changes};
 use super::state::SetState;
@@ -179,7 +179,7 @@ fn policy_settings(acl: &AclInfo) -> Settings {
 pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile) {
     for (account, given) in &file.quotas {
         let path = ["quotas", account];
-        let quotas = plan.checked_attributes(&path, OF_ACCOUNTS, given);
+        let quotas = plan.checked_attributes(&path, Owner::Account, given);
         for set in sets {
             let before = set.access.quotas.get(account);
             let Some(changes) = signed_changes(before, Some(quotas.clone())) else {

@@ -1,6 +1,7 @@
 //! `mqadmin topic`.
 
 use clap::Args;
+use minimq_protocol::internal::limits::MAX_QUEUES;
 use serde_json::json;
 
 use super::settings::{self, Changes, Setting};
@@ -9,9 +10,10 @@ use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::retention::{PurgeTopicArgs, purge};
 use crate::commands::scaling;
-use crate::commands::topics::{MAX_QUEUES, permission};
+use crate::commands::topics::permission;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::risks::Caller;
 use crate::operations::topics::{TopicUpdate, delete_topic};
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::ranking::{Total, group_lags};
@@ -172,6 +174,7 @@ async fn patch(
     update.order = changes.take("order", boolean)?;
     let attributes = changes.attributes()?;
     let update = TopicUpdate {
+        caller: Caller::Verb,
         attributes: attributes.as_deref(),
         patch: true,
         removes_order_config: true,

@@ -312,7 +312,7 @@ impl<'v> Variant<'v> {
         match self.kind() {
             Some(Kind::Topic) => {
                 settings.retain(|key, _| {
-                    !["sets", "left", "resize", "deletedAt"].contains(&key.as_str())
+                    !["sets", "left", "resize", "deletedAt", "order"].contains(&key.as_str())
                 });
                 if let Some(Placement { read, write, perm }) = self
                     .compared_set

@@ -24,7 +24,7 @@ pub(crate) type Planned = BTreeMap<String, TopicConfig>;
 
 /// A topic before a change.
 pub(crate) struct PlacedTopic {
-    catalog: CatalogView,
+    pub(crate) catalog: CatalogView,
     pub(crate) copies: TopicBySet,
     has_entry: bool,
     /// Why `copies` is unknown. An account may have the right to create a topic without the right to look.

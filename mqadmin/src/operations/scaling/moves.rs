@@ -196,7 +196,7 @@ impl Session<'_> {
         self.prepare_broadcasters(moves).await?;
         self.claim(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|one| one.pauses()));
-        for one in &paused {
+        for one in paused.iter().filter(|one| !one.aborts()) {
             report::warn(&format!(
                 "sends to {} are paused, and stay so if this command is interrupted",
                 one.topic
@@ -297,8 +297,18 @@ impl Session<'_> {
         let mut open = Vec::from_iter(moves.iter().filter(|one| !one.seen.is_paused()));
         self.check_fitness(&open).await?;
         open.retain(|one| one.pauses());
-        let mut lag = self.lag(&open).await?;
-        lag.retain(|item| !item.has_members);
+        let (mut running, lag): (Vec<_>, Vec<_>) = self
+            .lag(&open)
+            .await?
+            .into_iter()
+            .partition(|item| item.has_members);
+        running.retain(|item| item.count > self.args.max_lag.into());
+        if !running.is_empty() {
+            return not_yet(format!(
+                "the pause would be long, so it waits for a smaller lag (see --max-lag): {}",
+                summary(&running)
+            ));
+        }
         if lag.is_empty() {
             return Ok(());
         }
@@ -345,6 +355,10 @@ impl Session<'_> {
             .until(async || self.unconsumed(&growing).await)
             .await?
             .broadcast_topics;
+        if !growing.is_empty() {
+            // Only the members keep their offsets, so no broker knows of a stopped one.
+            self.cx.reach.warn("a member of a broadcasting group that is stopped now misses what the new queues get until it starts".to_owned());
+        }
         growing.retain(|one| topics.contains(&one.topic));
         if growing.is_empty() {
             return Ok(());

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use minimq_protocol::internal::catalog::entries::{
     Placement, Resize, ResizeStep, SetState, TopicEntry,
 };
+use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 
 use super::moves::busy;
 use super::session::{Session, taken_over};
 use crate::failure::Failure;
-use crate::operations::topics::BROKER_QUEUE_LIMIT;
 use crate::queries::remains::summary;
 use crate::report;
 
@@ -79,7 +79,7 @@ async fn enough_queues(
     topic: &str,
     mut queues: i32,
 ) -> Result<i32, Failure> {
-    while queues < BROKER_QUEUE_LIMIT {
+    while queues < MAX_QUEUES {
         let beyond = count(
             session,
             set,
@@ -90,7 +90,7 @@ async fn enough_queues(
         if beyond.iter().all(|item| item.topic.is_none()) {
             break;
         }
-        queues = BROKER_QUEUE_LIMIT.min(2 * queues);
+        queues = MAX_QUEUES.min(2 * queues);
     }
     Ok(queues)
 }

@@ -7,9 +7,11 @@ use minimq_protocol::internal::catalog::entries::{Placement, Placements, ResizeS
 use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 
 use super::moves::{Move, busy, replace_placements};
-use super::session::{Session, not_yet};
+use super::session::{ScalingArgs, Session, not_yet};
 use super::survey::Survey;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::topics::Planned;
 use crate::queries::remains::summary;
 use crate::report;
 
@@ -26,7 +28,14 @@ pub(crate) struct Wanted<'w> {
 pub(crate) struct Resized {
     pub(crate) change: Move,
     /// What keeps the old queues readable.
-    pub(crate) remains: Vec<Remainder>,
+    remains: Vec<Remainder>,
+}
+
+impl Resized {
+    pub(crate) fn unfinished(&self) -> Option<String> {
+        let (topic, left) = (&self.change.topic, summary(&self.remains));
+        (!self.remains.is_empty()).then(|| format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"))
+    }
 }
 
 pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result<Resized, Failure> {
@@ -44,6 +53,48 @@ pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result
             )));
         }
     }
+    run_to(session, topic, |survey, entry| {
+        let to = target(session, entry, wanted)?;
+        let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
+        let pauses = moves_keys && (wanted.is_ordered || survey.is_ordered(topic));
+        Move::new(session, topic, entry, to, pauses)
+    })
+    .await
+}
+
+/// Gives an ordered topic the placements that another command has planned.
+pub(crate) async fn resize_to(
+    cx: &Context,
+    cluster: &str,
+    topic: &str,
+    planned: &Planned,
+) -> Result<(), Failure> {
+    report::warn(&format!(
+        "topic {topic} is ordered, so this takes the steps of `mqadmin topic resize`. That command has the options for them"
+    ));
+    let args = ScalingArgs::implied(cluster);
+    let session = &Session::begin(cx, &args).await?;
+    let resized = run_to(session, topic, |_, entry| {
+        let mut to = entry.sets.clone();
+        to.extend(
+            planned
+                .iter()
+                .map(|(set, topic)| (set.clone(), Placement::of(topic))),
+        );
+        Move::new(session, topic, entry, to, true)
+    });
+    resized
+        .await?
+        .unfinished()
+        .map(Failure::Refused)
+        .map_or(Ok(()), Err)
+}
+
+async fn run_to(
+    session: &Session<'_>,
+    topic: &str,
+    plan: impl FnOnce(&Survey, &TopicEntry) -> Result<Move, Failure>,
+) -> Result<Resized, Failure> {
     // Only a running master can tell that a group consumes in order.
     let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     session
@@ -59,16 +110,15 @@ pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted<'_>) -> Result
             "no topic {topic} that can be resized: `mqadmin topic list` shows the topics"
         ))
     })?;
-    let to = target(session, entry, wanted)?;
+    let change = plan(&survey, entry)?;
+    let to = &change.resize.to;
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
-        && (resize.to != to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
+        && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
         return Err(busy(topic, resize));
     }
-    warn_of_priorities(topic, entry, &to);
-    let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
-    let pauses = moves_keys && (wanted.is_ordered || survey.is_ordered(topic));
-    match run(session, Move::new(session, topic, entry, to, pauses)?).await {
+    warn_of_priorities(topic, entry, to);
+    match run(session, change).await {
         Err(failure) => Err(undo_own_pause(session, topic, failure).await),
         resized => resized,
     }

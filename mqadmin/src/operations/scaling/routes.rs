@@ -1,18 +1,16 @@
-//! What producers get from the name servers. Each has its own routes and order configurations, so all of them are asked, also those
+//! What producers get from the name servers. Each has its own routes, so all of them are asked, also those
 //! that the command line does not name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::Command;
-use minimq_protocol::body::{BodyError, KvTable, TopicRouteData};
+use minimq_protocol::body::{BodyError, TopicRouteData};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{
-    GetKVListByNamespaceRequest, GetMetaDataResponse, PutKVConfigRequest,
-};
+use minimq_protocol::header::GetMetaDataResponse;
 
 use super::session::{Session, not_yet};
 use crate::failure::Failure;
-use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
+use crate::operations::order_config::{self, OtherSets, WriteQueues, with_queues};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
@@ -27,69 +25,71 @@ pub(super) struct KeyMapping<'m> {
     pub(super) loses_a_set: bool,
 }
 
-/// By name server.
-pub(super) async fn order_configs(
-    session: &Session<'_>,
-) -> Result<BTreeMap<String, OrderConfigs>, Failure> {
-    let header = GetKVListByNamespaceRequest {
-        namespace: ORDER_NAMESPACE,
-    };
-    let mut all = BTreeMap::new();
+pub(super) async fn order_configs(session: &Session<'_>) -> Result<OrderConfigs, Failure> {
+    // A name server that is down would hold up the pause.
     for server in name_servers(session).await? {
-        let answer = ask(
+        ask(
             session,
             &server,
-            Command::request_with(request::GET_KVLIST_BY_NAMESPACE, &header),
+            Command::request(request::GET_BROKER_CLUSTER_INFO),
         )
         .await?;
-        let configs = body_or_default(&server, &answer, KvTable::from_json)?.table;
-        all.insert(server, configs);
     }
-    Ok(all)
+    Ok(session.cx.admin.list_kv(ORDER_NAMESPACE).await?)
 }
 
-/// Returns whether a name server had another order configuration.
+async fn order_config_at(
+    session: &Session<'_>,
+    server: &str,
+    topic: &str,
+) -> Result<Option<String>, Failure> {
+    let request = Command::request(request::GET_KV_CONFIG)
+        .with_ext("namespace", ORDER_NAMESPACE)
+        .with_ext("key", topic);
+    Ok(ask(session, server, request)
+        .await?
+        .ext
+        .get("value")
+        .map(str::to_owned))
+}
+
+/// Waits until all name servers give out the new order configurations. Returns whether one had to be changed.
 pub(super) async fn store_order_configs(
     session: &Session<'_>,
     mappings: &[KeyMapping<'_>],
 ) -> Result<bool, Failure> {
     let mut has_changed = false;
-    session
-        .until(async || {
-            let servers = order_configs(session).await?;
-            for mapping in mappings {
-                let old = servers
-                    .values()
-                    .find_map(|configs| configs.get(mapping.topic));
-                if old.is_none() && !mapping.loses_a_set {
-                    continue;
-                }
-                let value = with_queues(
-                    old.map_or("", String::as_str),
-                    mapping.queues.clone(),
-                    OtherSets::Remove,
-                );
-                let header = PutKVConfigRequest {
-                    namespace: ORDER_NAMESPACE,
-                    key: mapping.topic,
-                    value: &value,
-                };
-                for (server, _) in servers
-                    .iter()
-                    .filter(|(_, configs)| configs.get(mapping.topic) != Some(&value))
-                {
+    for KeyMapping {
+        topic,
+        queues,
+        loses_a_set,
+    } in mappings
+    {
+        let store = async || {
+            let old = session.cx.admin.order_config(topic).await?;
+            if old.is_none() && !loses_a_set {
+                return Ok(());
+            }
+            let new = Some(with_queues(
+                &old.unwrap_or_default(),
+                queues.clone(),
+                OtherSets::Remove,
+            ));
+            for server in name_servers(session).await? {
+                if order_config_at(session, &server, topic).await? != new {
                     has_changed = true;
-                    ask(
-                        session,
-                        server,
-                        Command::request_with(request::PUT_KV_CONFIG, &header),
-                    )
-                    .await?;
+                    order_config::store(session.cx, topic, new.as_deref()).await?;
+                    if order_config_at(session, &server, topic).await? != new {
+                        return not_yet(format!(
+                            "the name server {server} lacks the order configuration of {topic}: name it in -n"
+                        ));
+                    }
                 }
             }
             Ok(())
-        })
-        .await?;
+        };
+        session.until(store).await?;
+    }
     Ok(has_changed)
 }
 

@@ -24,6 +24,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The least time between two lines about one wait.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
 const MAX_ATTEMPTS: usize = 100;
+const MAX_LAG: u32 = 1_000;
 
 #[derive(Args)]
 pub(crate) struct ScalingArgs {
@@ -39,12 +40,30 @@ pub(crate) struct ScalingArgs {
     /// Does not wait for this set, which has no master; later messages may pass those that it has; may be repeated
     #[arg(long, value_name = "SET")]
     pub(crate) without: Vec<String>,
+    /// Pauses an ordered topic only when no group lags by more messages at a set
+    #[arg(long, default_value_t = MAX_LAG)]
+    pub(super) max_lag: u32,
     /// The time in which all producers fetch a new route
     #[arg(long, default_value = "35s", value_parser = when::duration)]
     pub(super) route_wait: Duration,
     /// How long each step waits for a set or a group
     #[arg(long, default_value = "10m", value_parser = when::duration)]
     pub(super) wait: Duration,
+}
+
+impl ScalingArgs {
+    /// For commands that have none of these options. They give up sooner, since their users expect no long wait.
+    pub(super) fn implied(cluster: &str) -> Self {
+        Self {
+            cluster: Some(cluster.to_owned()),
+            ignore_group: Vec::new(),
+            ignore_unread: false,
+            without: Vec::new(),
+            max_lag: MAX_LAG,
+            route_wait: Duration::from_secs(35),
+            wait: Duration::from_secs(60),
+        }
+    }
 }
 
 pub(crate) struct Session<'c> {

@@ -10,6 +10,7 @@ use super::fitness::Fitness;
 use super::routes::{OrderConfigs, order_configs};
 use super::session::Session;
 use crate::failure::Failure;
+use crate::operations::order::consumed_in_order;
 
 #[derive(Default)]
 pub(super) struct Survey {
@@ -30,9 +31,7 @@ impl Survey {
                 survey
                     .consumed_in_order
                     .extend(session.ordered_topics.iter().cloned());
-                survey
-                    .order_configs
-                    .extend(order_configs(session).await?.into_values().flatten());
+                survey.order_configs = order_configs(session).await?;
                 for (set, addr) in session.masters().await? {
                     if session
                         .set(&set)
@@ -75,20 +74,8 @@ impl Survey {
                 entry.place(&set, Placement::of(&topic));
             }
         }
-        let locks = admin.queue_locks(addr).await?.locks;
         self.consumed_in_order
-            .extend(locks.into_iter().map(|lock| lock.queue.topic));
-        let mut groups = admin.full_groups(addr).await?.subscription_group_table;
-        groups.retain(|_, group| group.extras.consume_message_orderly == Some(true));
-        if !groups.is_empty() {
-            let offsets = admin.all_consumer_offsets(addr).await?.offset_table;
-            let readers = offsets.keys().filter_map(|key| key.split_once('@'));
-            self.consumed_in_order.extend(
-                readers
-                    .filter(|(_, group)| groups.contains_key(*group))
-                    .map(|(topic, _)| topic.to_owned()),
-            );
-        }
+            .extend(consumed_in_order(session.cx, addr).await?);
         let fitness = Fitness::ask(session, &set, addr).await?;
         self.running.insert(set, fitness);
         Ok(())

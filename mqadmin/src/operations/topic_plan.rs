@@ -1,0 +1,192 @@
+//! The planned change of one topic, and its risks. `apply`, the verbs, the flat commands, imports and the console all make one.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::body::{FullTopic, TopicConfig};
+use minimq_protocol::internal::remains::RemainsQuery;
+
+use super::catalog::topics::Planned;
+use super::order::{
+    consumed_in_order, is_declared_ordered, may_have_messages, moves_keys, moves_routed_keys,
+    writable_queues,
+};
+use super::risks::{Caller, Reaction, Risk};
+use super::scaling::resize::resize_to;
+use super::shorter_time::shortened_from;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::by_name::find;
+use crate::queries::placements::TopicBySet;
+use crate::queries::remains::summary;
+use crate::queries::topics::reserve_hours;
+use crate::topology::CatalogView;
+
+/// With a catalog a set is known by its name, because it may be down. Without one it is known by the address of its master.
+pub(crate) struct TopicPlan<'p> {
+    pub(crate) name: &'p str,
+    pub(crate) catalog: Option<&'p CatalogView>,
+    /// With a catalog, at all sets.
+    pub(crate) before: &'p TopicBySet,
+    /// The other sets keep their queues.
+    pub(crate) after: &'p Planned,
+    /// The new `reserve.time`.
+    pub(crate) hours: Option<i64>,
+}
+
+impl TopicPlan<'_> {
+    /// Warns, refuses or resizes. The plan may then be sent.
+    pub(crate) async fn guard(&self, cx: &Context, caller: Caller) -> Result<(), Failure> {
+        let name = self.name;
+        let risks = self.risks(cx).await;
+        let resizes = risks
+            .iter()
+            .any(|risk| risk.reaction(caller) == Reaction::Resize);
+        for risk in risks {
+            match risk.reaction(caller) {
+                Reaction::Refuse if caller == Caller::Import => {
+                    return Err(Failure::Refused(format!(
+                        "{risk}: if you mean that, use updateTopic"
+                    )));
+                }
+                Reaction::Refuse if !resizes => {
+                    return Err(Failure::Refused(format!(
+                        "topic {name} is not changed: {risk}"
+                    )));
+                }
+                Reaction::Warn
+                    if !risk.concerns_stored_messages() || self.may_have_messages(cx).await =>
+                {
+                    cx.reach.warn(format!("topic {name}: {risk}"));
+                }
+                _ => {}
+            }
+        }
+        match self.catalog.filter(|_| resizes) {
+            Some(catalog) => resize_to(cx, &catalog.cluster, name, self.after).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn risks(&self, cx: &Context) -> Vec<Risk> {
+        let mut risks = Vec::new();
+        let unread = |topic: &TopicConfig| {
+            writable_queues(topic)
+                .saturating_sub(topic.read_queue_nums)
+                .max(0)
+        };
+        for (set, after) in self.after {
+            let before = self.before.get(set);
+            let read = after.read_queue_nums;
+            if unread(after) > before.map_or(0, |topic| unread(topic)) {
+                risks.push(Risk::UnreadQueues {
+                    written: after.write_queue_nums,
+                    read,
+                });
+            }
+            if let Some(before) = before.filter(|before| before.read_queue_nums > read) {
+                risks.push(Risk::FewerQueues {
+                    before: before.read_queue_nums,
+                    after: read,
+                });
+                risks.extend(self.hidden_messages(cx, set, read).await);
+            }
+        }
+        for (set, before) in self.before {
+            risks.extend(self.shorter_time(cx, set, before).await);
+        }
+        if self.is_paused(cx).await {
+            risks.push(Risk::StillPaused);
+        } else if self.moves_keys(cx).await
+            && self.may_have_messages(cx).await
+            && self.is_ordered(cx).await
+        {
+            risks.push(Risk::MovedKeys {
+                has_catalog: self.catalog.is_some(),
+            });
+        }
+        risks
+    }
+
+    fn master_of<'s>(&'s self, set: &'s String) -> Option<&'s String> {
+        self.catalog
+            .map_or(Some(set), |catalog| catalog.master_of(set))
+    }
+
+    async fn hidden_messages(&self, cx: &Context, set: &str, first_queue: i32) -> Option<Risk> {
+        let mut query = RemainsQuery::default();
+        query.first_queues = Some(BTreeMap::from([(self.name.to_owned(), first_queue)]));
+        let master = self.catalog?.master_of(set)?;
+        let left = cx.admin.count_remains(master, &query).await.ok()?.items;
+        (!left.is_empty()).then(|| Risk::HiddenMessages {
+            summary: summary(&left),
+        })
+    }
+
+    async fn shorter_time(&self, cx: &Context, set: &String, before: &FullTopic) -> Option<Risk> {
+        let hours = self.hours?;
+        // With a catalog, attributes concern all sets.
+        let is_changed = self.catalog.is_some() || self.after.contains_key(set);
+        if !is_changed || reserve_hours(before) == Some(hours) {
+            return None;
+        }
+        if let Some(master) = self.master_of(set)
+            && let Ok(old_hours) = shortened_from(cx, master, before, hours).await
+        {
+            return old_hours.map(|old_hours| Risk::ShorterTime { old_hours });
+        }
+        let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
+        (!is_longer).then(|| Risk::UnknownTime { set: set.clone() })
+    }
+
+    async fn is_paused(&self, cx: &Context) -> bool {
+        let Some(catalog) = self.catalog.filter(|_| !self.before.is_empty()) else {
+            return false;
+        };
+        let entry = cx.admin.topic_entry(&catalog.proposer, self.name).await;
+        matches!(entry, Ok(Some(entry)) if entry.is_paused())
+    }
+
+    async fn moves_keys(&self, cx: &Context) -> bool {
+        let before = self
+            .before
+            .iter()
+            .map(|(set, topic)| (set.as_str(), writable_queues(topic)));
+        let after = self
+            .after
+            .iter()
+            .map(|(set, topic)| (set.as_str(), writable_queues(topic)));
+        let (mut before, mut after) = (BTreeMap::from_iter(before), BTreeMap::from_iter(after));
+        let Some(catalog) = self.catalog else {
+            // Only the route shows the sets that the command does not name.
+            return before != after && moves_routed_keys(cx, self.name, &after).await;
+        };
+        before.retain(|set, _| catalog.is_active(set));
+        after.retain(|set, _| catalog.is_active(set));
+        moves_keys(before, &after)
+    }
+
+    async fn may_have_messages(&self, cx: &Context) -> bool {
+        self.before.keys().any(|set| self.master_of(set).is_none())
+            || may_have_messages(cx, self.name).await
+    }
+
+    async fn is_ordered(&self, cx: &Context) -> bool {
+        let Ok(route) = cx.admin.topic_route(self.name).await else {
+            return is_declared_ordered(cx, self.name, self.before.values().next()).await;
+        };
+        for (_, master) in route.each_broker() {
+            let topic = find::<FullTopic>(cx, master, self.name)
+                .await
+                .ok()
+                .flatten();
+            if is_declared_ordered(cx, self.name, topic.as_ref()).await
+                || consumed_in_order(cx, master)
+                    .await
+                    .is_ok_and(|topics| topics.contains(self.name))
+            {
+                return true;
+            }
+        }
+        false
+    }
+}
