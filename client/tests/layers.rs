@@ -71,3 +71,8 @@ fn no_file_imports_one_above_it() {
 fn pulling_and_receiving_never_import_each_other() {
     tree().assert_independent("pulling", "receiving");
 }
+
+#[test]
+fn the_files_of_the_producer_form_no_circle() {
+    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "producer").assert_no_circle();
+}

@@ -3,6 +3,7 @@
 //! Modules and items are written as paths of files are: `log/journal`, `log/Log`. The checks see each path that begins with `crate::`
 //! or `super::`, in source that rustfmt has formatted. They do not follow re-exports.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Modules from the bottom up. Each may import only those before it. A folder stands for its `mod.rs`, and for those of its files
@@ -108,6 +109,29 @@ impl SourceTree {
             unlisted.is_empty() && missing.is_empty(),
             "not in the order: {unlisted:?}; without a file: {missing:?}"
         );
+    }
+
+    /// Fails if files import each other in a circle, or import from the root. A folder counts as one file.
+    #[track_caller]
+    pub fn assert_no_circle(&self) {
+        let top = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
+        let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+        for source in self.sources() {
+            let own = top(&source.module);
+            let others = source.imports.iter().map(|path| top(path));
+            imports
+                .entry(own.clone())
+                .or_default()
+                .extend(others.filter(|other| *other != own));
+        }
+        while let Some((lowest, _)) = imports.iter().find(|(_, others)| others.is_empty()) {
+            let lowest = lowest.clone();
+            imports.remove(&lowest);
+            for others in imports.values_mut() {
+                others.remove(&lowest);
+            }
+        }
+        assert!(imports.is_empty(), "in or above a circle: {imports:?}");
     }
 
     /// Fails if one of these two modules imports the other.

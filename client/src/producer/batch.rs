@@ -1,7 +1,5 @@
 //! Batches: several messages in one request. `batcher` collects messages by time and size.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
 use minimq_protocol::code::request;
@@ -9,53 +7,14 @@ use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 
-use super::Shared;
-use super::send::Outgoing;
+use super::outgoing::Outgoing;
+use super::shared::Shared;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
 /// An estimate of the bytes that this library's own properties add to a message.
 const OWN_PROPERTIES: usize = 96;
-
-/// When [`Producer::send_batched`](super::Producer::send_batched) sends the collected messages: when one of these
-/// limits is reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Batching {
-    /// Bytes of all records: bodies, properties, and 22 bytes for each message. A message that reaches this limit
-    /// alone is sent alone.
-    pub max_bytes: usize,
-    /// Messages.
-    pub max_messages: usize,
-    /// Age of the first message.
-    pub linger: Duration,
-}
-
-impl Default for Batching {
-    /// 32 KiB, 256 messages, 5 ms.
-    fn default() -> Self {
-        Self {
-            max_bytes: 32 * 1024,
-            max_messages: 256,
-            linger: Duration::from_millis(5),
-        }
-    }
-}
-
-impl Batching {
-    pub(super) fn check(&self, max_message_size: usize) -> Result<()> {
-        if self.max_messages == 0 || self.max_bytes == 0 {
-            return Err(Error::invalid("batching", "sizes must be at least 1"));
-        }
-        if self.max_bytes > max_message_size {
-            return Err(Error::invalid(
-                "batching",
-                format!("max_bytes is more than the {max_message_size} bytes of a message"),
-            ));
-        }
-        Ok(())
-    }
-}
 
 /// Divides messages into batches of up to `max_bytes` and keeps their order. A message that is larger gets a batch of
 /// its own.

@@ -1,7 +1,6 @@
 //! Collects messages into batches by size, number and time. Each message is encoded directly into the open batch of
 //! its topic, and its sender waits for the result of the whole batch.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -19,84 +18,18 @@ use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore, TryAcqu
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use super::batch::Batching;
+use super::batching::Batching;
 use super::fast_path::{FastSend, PROPERTIES, UniqueKey};
-use super::send::{Outgoing, Target, acquire};
-use super::{SendReceipt, Shared};
+use super::open_batches::{
+    Batch, BatchReceipt, Batcher, FullBatch, OpenBatches, Outcome, SPARE, Topic,
+};
+use super::outgoing::{Outgoing, Target};
+use super::receipt::SendReceipt;
+use super::send::acquire;
+use super::shared::Shared;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
-
-/// How many buffers are kept for reuse.
-const SPARE: usize = 64;
-
-/// The open batches of a producer.
-pub(super) struct Batcher {
-    batching: Batching,
-    open: Mutex<OpenBatches>,
-    /// Limits the number of messages in batches that are not sent yet.
-    room: Semaphore,
-    /// A batch has been opened while none was.
-    opened: Notify,
-    /// Buffers of finished batches, for reuse.
-    spare: Mutex<Vec<BytesMut>>,
-}
-
-#[derive(Default)]
-struct OpenBatches {
-    topics: HashMap<String, Topic>,
-    /// Whether the task that sends due batches is running or will wake when the first batch is due. If not, it must
-    /// be woken.
-    watched: bool,
-    closed: bool,
-}
-
-/// The open batches of a topic.
-struct Topic {
-    /// With the client's namespace.
-    name: String,
-    /// The first is for messages that do not wait for flush and replication, the second for those that do.
-    batches: [Option<Batch>; 2],
-    /// The number of messages in the previous batch, for each of the two.
-    last_counts: [usize; 2],
-}
-
-/// An open batch.
-struct Batch {
-    due: Instant,
-    /// The first message, as long as it is the only one. A single message is not sent as a batch.
-    alone: Option<(Message, UniqueKey)>,
-    records: BytesMut,
-    /// Unique keys joined by `,`.
-    keys: String,
-    count: usize,
-    bytes: usize,
-    outcome: Arc<Outcome>,
-}
-
-/// A batch that is complete.
-struct FullBatch {
-    topic: String,
-    waits: bool,
-    batch: Batch,
-}
-
-/// The result of a batch, and the tasks that wait for it.
-struct Outcome {
-    result: OnceLock<Result<BatchReceipt>>,
-    /// By place in the batch.
-    waiting: Mutex<Vec<Option<Waker>>>,
-}
-
-/// The receipt of a batch, with joined ids.
-pub(super) struct BatchReceipt {
-    all: SendReceipt,
-    /// Where each id ends in the joined ones.
-    ids: Vec<usize>,
-    offset_ids: Vec<usize>,
-    /// The same for the placements. Empty unless a message was stored before.
-    placements: Vec<usize>,
-}
 
 /// The position of a message in a batch.
 struct Place {
@@ -494,65 +427,6 @@ async fn send_full(
         Err(error) => Err(error),
     };
     report.send(result.map(|all| BatchReceipt::new(all, batch.count)));
-}
-
-impl BatchReceipt {
-    pub(super) fn new(all: SendReceipt, count: usize) -> Self {
-        let ends = |joined: &str| {
-            let mut ends: Vec<_> = joined.match_indices(',').map(|(at, _)| at).collect();
-            ends.push(joined.len());
-            ends
-        };
-        match count {
-            1 => Self {
-                all,
-                ids: Vec::new(),
-                offset_ids: Vec::new(),
-                placements: Vec::new(),
-            },
-            _ => Self {
-                ids: ends(&all.id),
-                offset_ids: ends(&all.offset_id),
-                placements: all.placements().map(ends).unwrap_or_default(),
-                all,
-            },
-        }
-    }
-
-    /// The receipt of one of the messages.
-    pub(super) fn receipt(&self, index: usize) -> SendReceipt {
-        if self.ids.is_empty() {
-            return self.all.clone();
-        }
-        let placements = self.all.placements();
-        let mut receipt = SendReceipt {
-            status: self.all.status,
-            id: part(&self.all.id, &self.ids, index).to_owned(),
-            offset_id: part(&self.all.offset_id, &self.offset_ids, index).to_owned(),
-            queue: self.all.queue.clone(),
-            queue_offset: self
-                .all
-                .queue_offset
-                .saturating_add(i64::try_from(index).unwrap_or(i64::MAX)),
-            transaction_id: self.all.given_id().map(str::to_owned),
-        };
-        if let Some(placements) = placements {
-            receipt.place(part(placements, &self.placements, index));
-        }
-        receipt
-    }
-}
-
-/// Part `index` of a joined text whose parts end at `ends`. Empty if there are fewer parts.
-fn part<'a>(joined: &'a str, ends: &[usize], index: usize) -> &'a str {
-    let begin = match index.checked_sub(1) {
-        Some(before) => ends.get(before).map(|end| end + 1),
-        None => Some(0),
-    };
-    let part = begin
-        .zip(ends.get(index))
-        .and_then(|(begin, end)| joined.get(begin..*end));
-    part.unwrap_or_default()
 }
 
 impl Place {

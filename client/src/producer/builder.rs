@@ -11,13 +11,15 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::batch::Batching;
-use super::batcher::Batcher;
+use super::batching::Batching;
 use super::contained_hook::ContainedHook;
-use super::lanes::Lanes;
+use super::handle::Producer;
+use super::lane_table::Lanes;
+use super::open_batches::Batcher;
 use super::queue_choice::QueueChoice;
-use super::transaction::{Checker, TransactionState};
-use super::{Producer, Shared};
+use super::settings::Settings;
+use super::shared::Shared;
+use super::transaction_state::{Checker, TransactionState};
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
@@ -29,23 +31,6 @@ use crate::trace::{Kind, Tracer};
 
 /// How many transaction checks run at the same time. The broker repeats those that exceed it.
 const MAX_CHECKS: usize = 2000;
-
-#[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) timeout: Duration,
-    pub(crate) attempt_timeout: Option<Duration>,
-    pub(crate) retries: u32,
-    pub(crate) retry_codes: Vec<i32>,
-    pub(crate) retry_if_unconfirmed: bool,
-    pub(crate) max_message_size: usize,
-    pub(crate) compress_from: usize,
-    pub(crate) compression: CompressionType,
-    pub(crate) compression_level: i32,
-    pub(crate) new_topic_queues: i32,
-    pub(crate) max_in_flight: u32,
-    pub(crate) batching: Option<Batching>,
-    pub(crate) strict_order: bool,
-}
 
 impl Settings {
     /// Refuses values that cannot work, and replaces those that mean "no limit" by ones that cannot overflow.

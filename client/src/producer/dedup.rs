@@ -2,10 +2,8 @@
 //! messages that it has stored itself.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use dashmap::DashMap;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::body::MessageQueue;
@@ -15,8 +13,8 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, perm};
 use tokio::time::{Instant, timeout};
 
-use super::Shared;
-use super::send::Outgoing;
+use super::outgoing::Outgoing;
+use super::shared::Shared;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::route::Route;
@@ -27,17 +25,6 @@ const VALID_FOR: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// How long a set that has left the route keeps its share of the ids. A proxy waits as long.
 const KEEPS_IDS_FOR: Duration = Duration::from_secs(600);
-
-/// Which topics have a window. Brokers are asked only when that decides where a message goes.
-#[derive(Default)]
-pub(super) struct DedupTopics(DashMap<String, Arc<tokio::sync::Mutex<Known>>>);
-
-#[derive(Default)]
-struct Known {
-    has_window: Option<bool>,
-    /// Sends that want to know after this time ask again.
-    valid_until: Option<Instant>,
-}
 
 /// Whether the broker may have the message after an attempt with this error.
 pub(super) fn may_have_stored(error: &Error) -> bool {

@@ -6,8 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::delay_level::DelayLevels;
 
-use super::Shared;
-use super::send::Outgoing;
+use super::outgoing::Outgoing;
+use super::shared::Shared;
 use crate::error::{Error, Result};
 
 /// The highest level of a broker whose `messageDelayLevel` is not set.

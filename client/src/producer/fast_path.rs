@@ -6,25 +6,27 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
-use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{SendMessageFilled, SendMessageRequest, SendMessageTemplate};
 use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use minimq_protocol::properties::PropertiesBuf;
-use minimq_remoting::{CallError, Connection, PendingCall};
+use minimq_remoting::{CallError, PendingCall};
 use tokio::sync::{SemaphorePermit, TryAcquireError};
 use tokio::time::Instant;
 
+use super::delay_level;
+use super::destinations::{Destination, Destinations};
+use super::outgoing::{Outgoing, Target};
 use super::quota::is_over_quota;
-use super::send::{Attempts, Outgoing, Target};
-use super::{SendReceipt, SendStatus, Shared, delay_level};
+use super::receipt::{SendReceipt, SendStatus};
+use super::send::Attempts;
+use super::shared::Shared;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -32,24 +34,6 @@ use crate::message::Message;
 thread_local! {
     /// Buffer for the properties text of a message, before it is copied into a request or batch.
     pub(super) static PROPERTIES: RefCell<PropertiesBuf> = RefCell::default();
-}
-
-/// The queues and connections for messages of a topic. Valid until a route, a connection or the set of hung brokers changes.
-pub(super) struct Destinations {
-    /// One a queue of the route, in order, without those of hung brokers.
-    queues: Vec<Destination>,
-    counter: Arc<AtomicUsize>,
-    /// [`Shared::destination_changes`] when this was created.
-    changes: u64,
-    /// Time limit of a first attempt.
-    attempt_limit: Duration,
-}
-
-struct Destination {
-    queue: MessageQueue,
-    addr: String,
-    connection: Connection,
-    template: SendMessageTemplate,
 }
 
 impl Destinations {

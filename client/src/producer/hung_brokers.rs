@@ -1,8 +1,7 @@
 //! Steers sends around brokers that do not answer. A send that may choose its broker leaves such a one in time to try
 //! another, and later sends avoid it until it answers again.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,10 +9,9 @@ use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::request;
 use minimq_remoting::CallError;
-use parking_lot::RwLock;
-use tokio_util::sync::DropGuard;
 
-use super::Shared;
+use super::known::HungBrokers;
+use super::shared::Shared;
 use crate::core::Core;
 use crate::error::{Error, Result};
 
@@ -25,42 +23,6 @@ const PROBE_PAUSE: Duration = Duration::from_secs(3);
 /// How long a send with this time limit waits for a broker before it tries another.
 pub(super) fn failover_time(timeout: Duration) -> Duration {
     (timeout / 3).min(MAX_FAILOVER_TIME)
-}
-
-#[derive(Default)]
-pub(super) struct HungBrokers {
-    /// By broker name. The guard ends the task that probes the broker.
-    probes: RwLock<HashMap<String, DropGuard>>,
-    changes: AtomicU64,
-}
-
-impl HungBrokers {
-    /// How often a broker was added or removed.
-    pub(super) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        // Additions and removals are counted, so the lock is not needed while there has been none.
-        self.changes() == 0 || self.probes.read().is_empty()
-    }
-
-    pub(super) fn contains(&self, broker: &str) -> bool {
-        self.changes() > 0 && self.probes.read().contains_key(broker)
-    }
-
-    /// Whether one of the queues is at another broker, which is not hung.
-    pub(super) fn has_alternative(&self, queues: &[MessageQueue], broker: &str) -> bool {
-        queues
-            .iter()
-            .any(|queue| queue.broker_name != broker && !self.contains(&queue.broker_name))
-    }
-
-    fn remove(&self, broker: &str) {
-        if self.probes.write().remove(broker).is_some() {
-            self.changes.fetch_add(1, Ordering::Release);
-        }
-    }
 }
 
 impl Shared {

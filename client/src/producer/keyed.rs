@@ -1,29 +1,17 @@
 //! The queue of a key.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::hash::java_string_hash;
 
-use super::Shared;
+use super::known::AllQueues;
+use super::shared::Shared;
 use crate::error::{Error, Result};
-use crate::route::{Route, ordered_queues, push_queues};
+use crate::route::{ordered_queues, push_queues};
 
 /// The index of a key's queue among so many, as the Java client chooses it.
 pub(super) fn index_of(key: &str, queues: usize) -> usize {
     let count = i64::try_from(queues).unwrap_or(i64::MAX).max(1);
     usize::try_from((i64::from(java_string_hash(key)) % count).abs()).unwrap_or(0)
-}
-
-/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order), whether their brokers are there or not.
-#[derive(Debug)]
-pub(super) struct AllQueues {
-    /// The route from which they were last updated. `None`: a broker has said that they may be out of date.
-    route: Option<Arc<Route>>,
-    /// The number of queues of each broker that a route has had.
-    counts: BTreeMap<String, i32>,
-    queues: Vec<MessageQueue>,
 }
 
 impl Shared {

@@ -1,6 +1,6 @@
 //! Batches that keep the order of keys. Each queue has a lane of waiting messages, and at most one batch in flight.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use dashmap::DashMap;
@@ -8,42 +8,20 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use super::batch::{Batching, size};
-use super::batcher::BatchReceipt;
-use super::send::{Outgoing, Target, acquire};
-use super::{SendReceipt, Shared};
+use super::batch::size;
+use super::batching::Batching;
+use super::lane_table::{Lane, Lanes, Ticket};
+use super::open_batches::BatchReceipt;
+use super::outgoing::{Outgoing, Target};
+use super::receipt::SendReceipt;
+use super::send::acquire;
+use super::shared::Shared;
 use crate::error::{Error, Result};
 use crate::message::Message;
-
-/// The lanes of a producer.
-pub(super) struct Lanes {
-    batching: Batching,
-    /// By topic. Sends pass it in the order in which they came, also while they wait for a route or for room.
-    entrances: DashMap<String, Arc<tokio::sync::Mutex<()>>>,
-    /// Limits the messages in all lanes.
-    room: Arc<Semaphore>,
-    /// A lane exists while its task runs.
-    lanes: Mutex<HashMap<MessageQueue, Lane>>,
-}
-
-#[derive(Default)]
-struct Lane {
-    waiting: VecDeque<(Message, Ticket)>,
-    bytes: usize,
-    /// It has enough for a batch.
-    filled: Arc<Notify>,
-}
-
-struct Ticket {
-    key: String,
-    since: Instant,
-    answer: oneshot::Sender<Result<SendReceipt>>,
-    _room: OwnedSemaphorePermit,
-}
 
 impl Lanes {
     /// `most` is the number of sends that may be in flight.

@@ -3,8 +3,9 @@
 use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
 
-use super::Shared;
-use super::send::{FIRST_PAUSE, Outgoing, Target};
+use super::outgoing::{Outgoing, Target};
+use super::send::FIRST_PAUSE;
+use super::shared::Shared;
 use crate::error::{Error, Result};
 
 impl Shared {

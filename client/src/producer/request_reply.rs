@@ -9,8 +9,9 @@ use minimq_protocol::properties::name as property;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::send::{Outgoing, Target};
-use super::{SendReceipt, Shared};
+use super::outgoing::{Outgoing, Target};
+use super::receipt::SendReceipt;
+use super::shared::Shared;
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};

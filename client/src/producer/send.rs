@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, ExtFields, name, sys_flag};
 use minimq_remoting::CallError;
@@ -16,8 +15,10 @@ use tokio::time::Instant;
 
 use super::dedup::may_have_stored;
 use super::hung_brokers::failover_time;
+use super::outgoing::{Outgoing, Target};
 use super::quota::is_over_quota;
-use super::{SendReceipt, SendStatus, Shared};
+use super::receipt::{SendReceipt, SendStatus};
+use super::shared::Shared;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::hooks::{Sending, Sent};
@@ -34,35 +35,6 @@ const MAX_ROUTE_AGE: Duration = Duration::from_millis(500);
 /// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
 /// 2 ms early.
 const SHORT: Duration = Duration::from_millis(5);
-
-/// An encoded message or batch.
-#[derive(Debug)]
-pub(crate) struct Outgoing {
-    pub(crate) topic: String,
-    pub(crate) code: i32,
-    pub(crate) sys_flag: i32,
-    pub(crate) flag: i32,
-    pub(crate) properties: PropertiesBuf,
-    pub(crate) body: Bytes,
-    pub(crate) unique_keys: String,
-    /// Of a batch: the first that it has.
-    pub(crate) dedup_id: Option<String>,
-    pub(crate) delay_level: i32,
-    /// Only a broker with timers may get it.
-    pub(crate) is_timed: bool,
-    pub(crate) batch: bool,
-    pub(crate) reconsume_times: i32,
-    pub(crate) max_reconsume_times: Option<i32>,
-    /// `None`: the time of each attempt.
-    pub(crate) born_ms: Option<i64>,
-}
-
-/// The choice of a queue.
-pub(crate) enum Target<'a> {
-    Any,
-    Queue(&'a MessageQueue),
-    Selected(&'a (dyn Fn(&[MessageQueue]) -> usize + Send + Sync)),
-}
 
 impl Outgoing {
     /// Checks and encodes a message.

@@ -6,19 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::header::{
-    CheckTransactionStateRequest, EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
-    TRANSACTION_UNKNOWN,
-};
+use minimq_protocol::header::{CheckTransactionStateRequest, EndTransactionRequest};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 
-use super::send::{Outgoing, Target};
-use super::{SendReceipt, Shared};
+use super::outgoing::{Outgoing, Target};
+use super::receipt::SendReceipt;
+use super::shared::Shared;
+use super::transaction_state::TransactionState;
 use crate::Delivery;
 use crate::error::{Error, Result};
 use crate::hooks::{SendHook, TransactionEnd};
@@ -27,30 +25,6 @@ use crate::panics::panic_text;
 
 /// Time limit for reporting how a checked transaction ended.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(super) type Checker =
-    Arc<dyn Fn(Delivery) -> BoxFuture<'static, TransactionState> + Send + Sync>;
-
-/// How a transaction ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransactionState {
-    /// Deliver the message.
-    Commit,
-    /// Discard the message.
-    Rollback,
-    /// Not known yet. The broker will ask again.
-    Unknown,
-}
-
-impl TransactionState {
-    fn wire(self) -> i32 {
-        match self {
-            Self::Commit => TRANSACTION_COMMIT,
-            Self::Rollback => TRANSACTION_ROLLBACK,
-            Self::Unknown => TRANSACTION_UNKNOWN,
-        }
-    }
-}
 
 /// A message that waits to be committed or rolled back. If it is dropped before, the broker will ask the checker.
 #[must_use = "the broker asks about a transaction that is neither committed nor rolled back"]

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::{Filter, FilterContext, Instance, InstanceError};
+use crate::context::{FilterContext, InstanceError};
+use crate::filter::Filter;
+use crate::instance::Instance;
 
 impl Filter {
     /// As [`Filter::instantiate_in`], for a filter that is not deployed.

@@ -4,8 +4,8 @@
 
 use wasmparser::{BlockType, CompositeInnerType, FunctionBody, Operator, Parser, Payload, TypeRef};
 
-use crate::engine::EngineConfig;
-use crate::module::{CompileError, invalid, within};
+use crate::compile_error::{CompileError, invalid, within};
+use crate::config::EngineConfig;
 
 /// Numbers of parameters and results.
 type Arity = (u64, u64);

@@ -1,103 +1,27 @@
 //! The engine: compiled filters by the hash of their upload, and the limits for all of them.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
-use wasmtime::{Config, InstancePre, Linker, Module};
+use sha2::Digest;
+use wasmtime::{Config, Linker, Module};
 
 use crate::abi;
 use crate::budget::Budget;
-use crate::deployment::Deployment;
-use crate::host::{self, Host, LogLimit};
-use crate::instance::{Failure, FilterContext, Instance, InstanceError};
-use crate::module::{self, CompileError};
+use crate::compile_error::CompileError;
+use crate::config::EngineConfig;
+use crate::context::{Failure, FilterContext, InstanceError};
+use crate::filter::{Filter, FilterHash, Shared};
+use crate::host::{self, LogLimit};
+use crate::instance::Instance;
+use crate::module::{self};
 use crate::ticker::Ticker;
-
-/// Limits of an engine. Sizes in bytes.
-#[derive(Debug, Clone)]
-pub struct EngineConfig {
-    /// Largest module in binary form. Also limits the effort to compile it: about one instruction for each byte,
-    /// including the values that calls and branches pass.
-    pub max_module_size: usize,
-    /// Most functions of a module.
-    pub max_functions: usize,
-    /// Longest code of one function.
-    pub max_function_size: usize,
-    /// Largest memory of an instance. A filter gets it once more for each 256 KiB of a body that it reads.
-    pub max_memory: usize,
-    /// Largest table of an instance.
-    pub max_table_elements: usize,
-    /// Most instances at one time.
-    pub max_instances: usize,
-    /// Largest sum of all instances' memories.
-    pub max_total_memory: usize,
-    /// Largest body after decompression.
-    pub max_body_size: usize,
-    /// Processor time that a filter may use for one message, and once more for each 64 KiB of the body that it reads.
-    /// Decompressing the body does not count.
-    pub message_timeout: Duration,
-    /// Processor time that the start function, `_initialize` and `init` may use together.
-    pub start_timeout: Duration,
-}
-
-impl Default for EngineConfig {
-    fn default() -> Self {
-        const MIB: usize = 1024 * 1024;
-        Self {
-            max_module_size: 4 * MIB,
-            max_functions: 10_000,
-            max_function_size: 256 * 1024,
-            max_memory: 16 * MIB,
-            max_table_elements: 10_000,
-            max_instances: 2_000,
-            max_total_memory: 1024 * MIB,
-            max_body_size: 4 * MIB,
-            message_timeout: Duration::from_millis(10),
-            start_timeout: Duration::from_millis(100),
-        }
-    }
-}
-
-/// SHA-256 of an upload; shown in hexadecimal.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct FilterHash(pub [u8; 32]);
-
-impl FilterHash {
-    /// The hash of an upload.
-    pub fn of(upload: &[u8]) -> Self {
-        Self(Sha256::digest(upload).into())
-    }
-}
-
-impl fmt::Display for FilterHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for FilterHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 /// Compiles filters and finds them again. Cheap to clone; all clones share their filters and limits.
 #[derive(Clone)]
 pub struct Engine {
     shared: Arc<Shared>,
-}
-
-pub(crate) struct Shared {
-    pub(crate) config: EngineConfig,
-    pub(crate) wasm: wasmtime::Engine,
-    linker: Linker<Host>,
-    pub(crate) ticker: Arc<Ticker>,
-    pub(crate) budget: Arc<Budget>,
-    filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 
 impl Engine {
@@ -216,41 +140,5 @@ impl fmt::Debug for Engine {
         f.debug_struct("Engine")
             .field("config", &self.shared.config)
             .finish_non_exhaustive()
-    }
-}
-
-/// A compiled filter. Its instances process messages.
-pub struct Filter {
-    hash: FilterHash,
-    size: usize,
-    pub(crate) prepared: InstancePre<Host>,
-    pub(crate) log_limit: Arc<LogLimit>,
-    pub(crate) engine: Arc<Shared>,
-}
-
-impl Filter {
-    /// SHA-256 of the upload.
-    pub fn hash(&self) -> FilterHash {
-        self.hash
-    }
-
-    /// Bytes of the module's binary form.
-    pub fn size(&self) -> usize {
-        self.size
-    }
-
-    /// Creates an instance and runs the start function, `_initialize` and `init`. Only a deployed filter has a `deployment`.
-    pub fn instantiate_in(
-        self: &Arc<Self>,
-        context: FilterContext,
-        deployment: Option<Arc<Deployment>>,
-    ) -> Result<Instance, InstanceError> {
-        Instance::start(self, context, deployment).map_err(|refusal| refusal.error)
-    }
-}
-
-impl fmt::Debug for Filter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Filter({}, {} bytes)", self.hash, self.size)
     }
 }

@@ -17,10 +17,10 @@ use wasmtime::{Caller, Linker, Memory, ResourceLimiter};
 
 use crate::abi;
 use crate::budget::Share;
+use crate::config::EngineConfig;
+use crate::context::{Failure, FilterContext};
 use crate::deployment::Deployment;
-use crate::engine::EngineConfig;
 use crate::explained::plain_line;
-use crate::instance::{Failure, FilterContext};
 use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 

@@ -11,52 +11,13 @@ use wasmtime::{AsContextMut, Store, Trap, TypedFunc, UpdateDeadline};
 
 use crate::abi;
 use crate::budget::Share;
+use crate::context::{Failure, FilterContext, InstanceError};
 use crate::deployment::Deployment;
-use crate::engine::Filter;
-use crate::explained::{Explained, describe_code};
+use crate::explained::Explained;
+use crate::filter::Filter;
 use crate::host::Host;
 use crate::ticker::Running;
 use crate::time_limit::TimeLimit;
-
-/// The subscription that a filter belongs to. The filter can read each part.
-#[derive(Debug, Clone, Default)]
-pub struct FilterContext {
-    /// Topic of the subscription. (The filter can also read the message's own topic.)
-    pub topic: Arc<str>,
-    /// Consumer group.
-    pub group: Arc<str>,
-    /// Class name of the subscription.
-    pub class_name: Arc<str>,
-}
-
-/// Why an instance could not be created.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum InstanceError {
-    /// The limit of instances is reached.
-    #[error("{0} filter instances run already, that is the limit (maxFilterInstances)")]
-    TooMany(usize),
-    /// The start function, `_initialize` or `init` failed, or the memory does not fit.
-    #[error("{0}")]
-    Start(Failure),
-}
-
-/// Why a filter did not decide on a message. After any failure except [`Failure::Guest`], the instance must be
-/// replaced.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    /// The filter returned an error of its own.
-    #[error("the filter answered {}", describe_code(*.0))]
-    Guest(i32),
-    /// The filter exceeded the time for a message or for its start.
-    #[error("the filter took longer than {} ms", .0.as_millis())]
-    TimedOut(Duration),
-    /// The filter called `abort`, or panicked, with this text.
-    #[error("the filter aborted: {0}")]
-    Aborted(String),
-    /// The filter trapped.
-    #[error("the filter trapped: {0}")]
-    Trapped(String),
-}
 
 /// An instance of a filter in its own sandbox. Processes one message at a time.
 pub struct Instance {
@@ -258,5 +219,16 @@ fn failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
         (Some(trap), None, None) => Failure::Trapped(trap.to_string()),
         (None, None, Some(refusal)) => Failure::Trapped(refusal.to_owned()),
         (None, None, None) => Failure::Trapped(format!("{error:#}")),
+    }
+}
+
+impl Filter {
+    /// Creates an instance and runs the start function, `_initialize` and `init`. Only a deployed filter has a `deployment`.
+    pub fn instantiate_in(
+        self: &Arc<Self>,
+        context: FilterContext,
+        deployment: Option<Arc<Deployment>>,
+    ) -> Result<Instance, InstanceError> {
+        Instance::start(self, context, deployment).map_err(|refusal| refusal.error)
     }
 }

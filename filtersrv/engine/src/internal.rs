@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use minimq_protocol::message::MessageView;
 
+use crate::abi;
+use crate::context::{Failure, FilterContext, InstanceError};
+use crate::deployment::Deployment;
 pub use crate::explained::Explained;
+use crate::filter::Filter;
+use crate::instance::{Batch, Instance};
 pub use crate::observer::{LogLine, Observer};
-use crate::{Batch, Deployment, Failure, Filter, FilterContext, Instance, InstanceError, abi};
 
 /// Whether the filter imports a function whose result may depend on a message's body.
 pub fn reads_bodies(filter: &Filter) -> bool {

@@ -10,10 +10,14 @@
 pub mod abi;
 mod budget;
 mod compat;
+mod compile_error;
+mod config;
+mod context;
 mod deployment;
 mod effort;
 mod engine;
 mod explained;
+mod filter;
 mod host;
 mod instance;
 #[doc(hidden)]
@@ -24,10 +28,16 @@ mod property_index;
 mod ticker;
 mod time_limit;
 
+pub use compile_error::CompileError;
+#[doc(hidden)]
+pub use config::EngineConfig;
+#[doc(hidden)]
+pub use context::{Failure, FilterContext, InstanceError};
 #[doc(hidden)]
 pub use deployment::Deployment;
 #[doc(hidden)]
-pub use engine::{Engine, EngineConfig, Filter, FilterHash};
+pub use engine::Engine;
 #[doc(hidden)]
-pub use instance::{Batch, Failure, FilterContext, Instance, InstanceError};
-pub use module::CompileError;
+pub use filter::{Filter, FilterHash};
+#[doc(hidden)]
+pub use instance::{Batch, Instance};

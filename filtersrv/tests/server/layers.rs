@@ -30,3 +30,8 @@ fn no_file_imports_one_above_it() {
     tree.assert_each_file_is_in(ORDER);
     tree.assert_follows(ORDER);
 }
+
+#[test]
+fn the_files_of_the_engine_form_no_circle() {
+    SourceTree::of_crate(concat!(env!("CARGO_MANIFEST_DIR"), "/engine")).assert_no_circle();
+}

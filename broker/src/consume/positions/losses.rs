@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use minimq_protocol::internal::LOST_MESSAGES;
 use minimq_protocol::name;
 use minimq_store::{GetResult, GetStatus};
 
@@ -35,6 +36,12 @@ pub(crate) struct Loss {
     deleted_to: HashMap<i32, i64>,
     /// By queue id: the gaps below this offset are counted.
     skipped_to: HashMap<i32, i64>,
+}
+
+impl Loss {
+    pub(crate) fn key(&self) -> String {
+        format!("{LOST_MESSAGES}{}@{}", self.topic, self.group)
+    }
 }
 
 #[derive(Default)]
@@ -78,6 +85,9 @@ impl Positions {
         gone.retain(|(group, topic)| !self.groups.contains(group) || !self.topics.contains(topic));
         for key in &gone {
             self.losses.table.lock().remove(key);
+        }
+        if self.config.get().is_slave() {
+            return;
         }
         for (group, topic, queues) in self.offsets.all() {
             if self.clients.subscribes(&group, &topic) != Some(false) {

@@ -28,7 +28,7 @@ impl Positions {
     }
 
     /// The offset of a queue's oldest message. What a group has left below it is lost, and no lag.
-    pub(super) fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
+    pub(crate) fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get().max(0)
     }
 

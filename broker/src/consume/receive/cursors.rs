@@ -9,7 +9,7 @@ use crate::state::{Queue, Queues, Step};
 use super::exchange::Start;
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::read::unreadable;
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 impl GroupWorker {
     /// Begins those of the topic's `count` queues from which the group does not receive yet.
@@ -104,7 +104,7 @@ impl GroupWorker {
     pub(super) fn kept(&self, id: QueueRef) -> Range<i64> {
         let reader = self.receives.store.reader();
         let (topic, id) = self.stored_as(id);
-        reader.min_offset(topic, id).get().max(0)..reader.max_offset(topic, id).get()
+        self.receives.positions.first_offset(topic, id)..reader.max_offset(topic, id).get()
     }
 
     /// What counts in the place of an offset beyond the end of a queue. Nothing tells which of its messages the group has had, so

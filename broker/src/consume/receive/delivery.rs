@@ -10,12 +10,12 @@ use minimq_protocol::properties::PropertiesBuf;
 use crate::base::Refusal;
 use crate::state::{Queue, Run, Step};
 
-use super::ConsumerConnection;
+use super::connection::Consumer;
+use super::connection::ConsumerConnection;
 use super::due::Due;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
-use super::holders::Consumer;
 use super::queue_ref::{PlannedSteps, QueueRef};
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// Stock clients take this property for the receipt handle. A forwarded message may have an old one.
 const HANDLE_PROPERTY: &str = "POP_CK";

@@ -1,64 +1,17 @@
 //! The consumers whose messages the broker renews, and what becomes of those messages when a consumer goes.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
 use minimq_common::acl::internal::Rights;
 
+use super::connection::{Consumer, Holder};
 use crate::state::Step;
 
-use super::ConsumerConnection;
-use super::exchange::ReceiveRequest;
 use super::queue_ref::PlannedSteps;
-use super::sdk_clients::SdkClient;
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// A consumer that sends nothing for this long no longer lives.
 const SILENCE_MS: i64 = 60_000;
 /// Its messages then come again after this time.
 const RELEASE_MS: i64 = 1_000;
-
-/// Who asks for messages.
-pub(crate) enum Consumer {
-    /// It lives no longer than its connection.
-    Connected(Arc<dyn ConsumerConnection>),
-    BehindProxy(Arc<SdkClient>),
-}
-
-impl Consumer {
-    pub(super) fn of(request: &ReceiveRequest, connection: &Arc<dyn ConsumerConnection>) -> Self {
-        match &request.sdk_client {
-            Some(client) => Self::BehindProxy(client.clone()),
-            None => Self::Connected(connection.clone()),
-        }
-    }
-
-    /// The number by which runs name it. That is never 0.
-    pub(super) fn number(&self) -> u32 {
-        let (number, kind) = match self {
-            Self::Connected(connection) => (connection.id(), 1),
-            Self::BehindProxy(client) => (client.number, 2),
-        };
-        (number % u64::from(u32::MAX / 2)) as u32 * 2 + kind
-    }
-
-    /// Grows while it lives. `None`: it has gone.
-    fn signs_of_life(&self) -> Option<u64> {
-        match self {
-            Self::Connected(connection) if connection.is_closed() => None,
-            Self::Connected(connection) => Some(connection.received_bytes()),
-            Self::BehindProxy(client) => Some(client.calls.load(Ordering::Relaxed)),
-        }
-    }
-}
-
-/// A consumer whose messages the broker renews.
-pub(super) struct Holder {
-    consumer: Consumer,
-    pub(super) rights: Rights,
-    signs_of_life: Option<u64>,
-    seen_ms: i64,
-}
 
 /// Why a consumer loses its messages.
 #[derive(Clone, Copy)]

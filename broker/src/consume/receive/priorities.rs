@@ -9,7 +9,7 @@ use crate::selector::PullFilter;
 
 use super::due::due_retries;
 use super::queue_ref::QueueRef;
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// A queue of the retry topic mixes priorities. So many of its next messages decide when it has its turn.
 const LOOK_AHEAD: usize = 32;

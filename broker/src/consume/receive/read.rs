@@ -3,7 +3,6 @@
 //! A search never waits for the archive, because a proxy takes a broker that answers a poll late for failed. The worker waits between
 //! two searches instead, and meanwhile serves other queues, acknowledgements and timeouts.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -12,13 +11,13 @@ use minimq_store::internal::Seam;
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
-use crate::archive_reads::{PATIENCE, failed, unanswered};
+use crate::archive_reads::{failed, unanswered};
 use crate::base::{Refusal, may_block};
 use crate::selector::PullFilter;
 use crate::selector::stored_bits::Wanted;
 
 use super::queue_ref::QueueRef;
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// An answer is full with so many bytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
@@ -30,37 +29,6 @@ pub(super) struct Read {
     pub(super) messages: Vec<MessageView>,
     /// The offset after the messages that were looked at or are gone.
     pub(super) next: i64,
-}
-
-/// The reads of a worker that wait for the archive, by queue id and offset.
-#[derive(Default)]
-pub(super) struct ArchiveLoads {
-    /// When each was first and last tried.
-    tried: BTreeMap<(QueueRef, i64), (Instant, Instant)>,
-    /// The first one since the worker's last pause.
-    awaited: Option<(QueueRef, i64)>,
-}
-
-impl ArchiveLoads {
-    /// Notes a read that has to wait. Returns false if it has waited for too long.
-    fn may_wait(&mut self, read: (QueueRef, i64)) -> bool {
-        let now = Instant::now();
-        let (first, last) = self.tried.entry(read).or_insert((now, now));
-        if now - *last >= PATIENCE {
-            *first = now;
-        }
-        *last = now;
-        let may_wait = now - *first < PATIENCE;
-        if may_wait {
-            self.awaited.get_or_insert(read);
-        }
-        may_wait
-    }
-
-    fn take_awaited(&mut self) -> Option<(QueueRef, i64)> {
-        self.tried.retain(|_, (_, last)| last.elapsed() < PATIENCE);
-        self.awaited.take()
-    }
 }
 
 impl GroupWorker {

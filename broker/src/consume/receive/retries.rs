@@ -14,10 +14,10 @@ use crate::config::RequestMode;
 use crate::log::records::message_in_queue;
 use crate::state::{MAX_QUEUES, Step, step_changes};
 
-use super::Receives;
 use super::due::TopicHash;
 use super::queue_ref::QueueRef;
-use super::worker::GroupWorker;
+use super::service::Receives;
+use super::worker_state::GroupWorker;
 
 /// The topic to which a message of a retry topic was first sent. `None`: it does not say, and any request of the group gets it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {

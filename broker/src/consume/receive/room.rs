@@ -5,7 +5,7 @@ use minimq_protocol::header::POLLING_FULL;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 
-use super::Receives;
+use super::service::Receives;
 
 enum Limit {
     OfGroup,

@@ -12,11 +12,11 @@ use crate::consume::filters::NoVerdict;
 use crate::quota::Grant;
 use crate::state::MAX_QUEUES;
 
-use super::ConsumerConnection;
+use super::connection::ConsumerConnection;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::QueueRef;
 use super::search::{Findings, Search, Terms};
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// What an attempt brings.
 pub(super) enum Taken {

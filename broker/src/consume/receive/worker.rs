@@ -1,167 +1,45 @@
 //! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
 //! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Caller, Level, Right, Rights};
+use minimq_common::acl::internal::{Caller, Level, Right};
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::base::{HashMap, Mutex, Refusal, rank, spawn};
+use super::mailbox::{Counted, Job, Mailbox, Reply, Waiter};
+use super::worker_state::GroupWorker;
+use crate::base::{HashMap, Mutex, Refusal, spawn};
 use crate::log::Durability;
-use crate::state::{MAX_QUEUES, Queue, step_changes};
+use crate::state::{MAX_QUEUES, step_changes};
 use crate::statistics::GetCache;
 
-use super::directory::Directory;
+use super::connection::ConsumerConnection;
 use super::due::TopicHash;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
-use super::holders::{Consumer, Departure, Holder};
-use super::lost_answers::{Answer, RecentAnswers};
-use super::queue_ref::{PlannedSteps, QueueRef};
-use super::read::ArchiveLoads;
-use super::sdk_clients::SdkClients;
-use super::settle::{Handle, Outcome, Settlement, Settling};
+use super::holders::Departure;
+use super::queue_ref::PlannedSteps;
+use super::recent_answers::{Answer, RecentAnswers};
+use super::service::Receives;
+use super::settlement::{Handle, Outcome, Settlement};
 use super::take::{Round, Taken};
-use super::{ConsumerConnection, Receives};
 
 /// How often a worker looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
 const TICK: Duration = Duration::from_millis(500);
 /// Searches pause after this time, so that the worker can admit new requests and answer those whose time is over.
 const ROUND_TIME: Duration = Duration::from_millis(200);
-/// While there is more to look through, even a request that does not wait gets this much time. With a round on top, that is less
-/// than the second that a proxy keeps in reserve.
-const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 /// How much of that second an answer may wait for the disk and the slaves. Other clients wait longer than these can take.
 const PROXY_RESERVE: Duration = Duration::from_millis(900);
 /// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
 const WAITERS_PER_MS: usize = 256;
-
-pub(crate) enum Job {
-    Receive(Waiter),
-    Settle(Settling),
-    /// A proxy has passed on the answer that began with this message.
-    PassedOn(Handle),
-    /// The consumer has got a refusal in the place of this answer.
-    Withheld(Answer),
-    /// The consumer with this number has left the group.
-    Leave(u32),
-    /// Accounts have changed.
-    CheckRights,
-}
-
-/// Gets the answer to a request for messages.
-pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
-
-/// A request for messages.
-pub(crate) struct Waiter {
-    request: ReceiveRequest,
-    arrived: Instant,
-    until: Instant,
-    connection: Arc<dyn ConsumerConnection>,
-    reply: Reply,
-    _counted: Counted,
-}
-
-impl Waiter {
-    fn deadline(&self, has_more: bool) -> Instant {
-        if has_more {
-            self.until.max(self.arrived + MIN_SEARCH_TIME)
-        } else {
-            self.until
-        }
-    }
-
-    fn consumer(&self) -> Consumer {
-        Consumer::of(&self.request, &self.connection)
-    }
-
-    fn answer(self, outcome: Result<&ReceivedBatch, Refusal>) {
-        (self.reply)(outcome);
-    }
-}
-
-struct Counted(Arc<AtomicUsize>);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-#[derive(Default)]
-struct Mailbox {
-    jobs: Mutex<Vec<Job>>,
-    wake: Notify,
-}
-
-impl Mailbox {
-    fn post(&self, job: Job) {
-        self.jobs.lock().push(job);
-        self.wake.notify_one();
-    }
-
-    fn take_settlings(&self) -> Vec<Settling> {
-        let mut jobs = self.jobs.lock();
-        let mut settlings = Vec::new();
-        for job in std::mem::take(&mut *jobs) {
-            match job {
-                Job::Settle(settling) => settlings.push(settling),
-                other => jobs.push(other),
-            }
-        }
-        settlings
-    }
-}
-
-/// The workers of a broker.
-#[derive(Default)]
-pub(crate) struct Workers {
-    mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
-    pub(crate) sdk_clients: SdkClients,
-    waiters: Arc<AtomicUsize>,
-    /// The groups that have received a topic of type FIFO without order, with that topic.
-    pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
-}
-
-impl Workers {
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.waiters.load(Ordering::SeqCst) > 0
-    }
-
-    /// A topic has new messages. `origin` is the first topic of retries that name one.
-    pub(crate) fn arrived(&self, topic: &str, origin: Option<&str>) {
-        let mailboxes = self.mailboxes.lock();
-        mailboxes.each_concerned(topic, origin, |mailbox| mailbox.wake.notify_one());
-    }
-
-    /// Refuses the waiting requests whose right was withdrawn, and stops renewing the messages of their consumers.
-    pub(crate) fn check_rights(&self) {
-        for mailbox in self.mailboxes.lock().all() {
-            mailbox.post(Job::CheckRights);
-        }
-    }
-
-    pub(crate) fn member_left(&self, group: &str, consumer: &Consumer) {
-        for mailbox in self.mailboxes.lock().of_group(group) {
-            mailbox.post(Job::Leave(consumer.number()));
-        }
-    }
-
-    /// A proxy has passed on the answer that began with this message.
-    pub(crate) fn passed_on(&self, (group, topic): (&str, &str), first: Handle) {
-        if let Some(mailbox) = self.mailboxes.lock().get(group, topic) {
-            mailbox.post(Job::PassedOn(first));
-        }
-    }
-}
 
 impl Receives {
     /// Calls `reply` with messages, or with a refusal. That is `POLLING_TIMEOUT` if none has come `until` then.
@@ -231,88 +109,7 @@ impl Receives {
     }
 }
 
-pub(super) struct GroupWorker {
-    pub(super) receives: Arc<Receives>,
-    pub(super) group: Arc<str>,
-    pub(super) topic: Arc<str>,
-    pub(super) retry_topic: Arc<str>,
-    /// Marks the retries that are parked for this worker.
-    pub(super) topic_hash: TopicHash,
-    mailbox: Arc<Mailbox>,
-    waiters: VecDeque<Waiter>,
-    /// Earliest deadline of the waiting long polls.
-    next_timeout: Instant,
-    /// Where the next search through all queues begins.
-    pub(super) turn: usize,
-    /// The accounts whose requests wait for a quota, and until when.
-    limited: Vec<(Rights, Instant)>,
-    pub(super) holders: HashMap<u32, Holder>,
-    pub(super) answers: RecentAnswers,
-    pub(super) gets: GetCache,
-    pub(super) archive_loads: Mutex<ArchiveLoads>,
-}
-
-/// Also after a panic, the next request gets a new worker.
-impl Drop for GroupWorker {
-    fn drop(&mut self) {
-        self.leave(&mut self.receives.workers.mailboxes.lock());
-    }
-}
-
 impl GroupWorker {
-    fn leave(&self, mailboxes: &mut Directory<Mailbox>) {
-        mailboxes.remove(&self.group, &self.topic, &self.mailbox);
-    }
-
-    /// The topic and queue id in the store of a queue of this worker.
-    pub(super) fn stored_as(&self, id: QueueRef) -> (&Arc<str>, i32) {
-        match id {
-            QueueRef::Topic(id) => (&self.topic, id),
-            QueueRef::Retry(id) => (&self.retry_topic, id),
-        }
-    }
-
-    /// Calls `look` with a queue of this worker, if the group receives from it.
-    pub(super) fn queue<R>(&self, id: QueueRef, look: impl FnOnce(&Queue) -> R) -> Option<R> {
-        let (topic, id) = self.stored_as(id);
-        self.receives
-            .log
-            .tables()
-            .received_queue((&self.group, topic), id, look)
-    }
-
-    /// Calls `visit` with each queue of this worker from which the group receives.
-    pub(super) fn each_queue(&self, mut visit: impl FnMut(QueueRef, &Queue)) {
-        let receives = &self.receives;
-        let group = &*self.group;
-        let mut visit_lane = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
-            receives.log.tables().received.look(group, topic, |lane| {
-                for (id, queue) in &lane.queues {
-                    if receives.offsets.get(group, topic, *id) == Some(queue.lowest()) {
-                        visit(queue_ref(*id), queue);
-                    }
-                }
-            });
-        };
-        visit_lane(&self.topic, QueueRef::Topic);
-        if self.topic != self.retry_topic {
-            visit_lane(&self.retry_topic, QueueRef::Retry);
-        }
-    }
-
-    pub(super) fn version_of(&self, topic: &str) -> u64 {
-        self.receives
-            .log
-            .tables()
-            .received
-            .look(&self.group, topic, |lane| lane.version)
-    }
-
-    /// Differs after every change of a queue of this worker.
-    pub(super) fn version(&self) -> [u64; 2] {
-        [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
-    }
-
     pub(super) fn settings(&self) -> FullGroup {
         self.receives.groups.entry(&self.group).unwrap_or_default()
     }

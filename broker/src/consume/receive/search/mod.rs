@@ -21,7 +21,7 @@ use super::due::TopicHash;
 use super::exchange::ReceiveRequest;
 use super::queue_ref::QueueRef;
 use super::read::{MAX_BYTES, Read};
-use super::worker::GroupWorker;
+use super::worker_state::GroupWorker;
 
 /// The limits and rules of a search.
 #[derive(Clone, Copy)]

@@ -1,0 +1,44 @@
+//! The limits of a batch.
+
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+
+/// When [`Producer::send_batched`](super::Producer::send_batched) sends the collected messages: when one of these
+/// limits is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Batching {
+    /// Bytes of all records: bodies, properties, and 22 bytes for each message. A message that reaches this limit
+    /// alone is sent alone.
+    pub max_bytes: usize,
+    /// Messages.
+    pub max_messages: usize,
+    /// Age of the first message.
+    pub linger: Duration,
+}
+
+impl Default for Batching {
+    /// 32 KiB, 256 messages, 5 ms.
+    fn default() -> Self {
+        Self {
+            max_bytes: 32 * 1024,
+            max_messages: 256,
+            linger: Duration::from_millis(5),
+        }
+    }
+}
+
+impl Batching {
+    pub(super) fn check(&self, max_message_size: usize) -> Result<()> {
+        if self.max_messages == 0 || self.max_bytes == 0 {
+            return Err(Error::invalid("batching", "sizes must be at least 1"));
+        }
+        if self.max_bytes > max_message_size {
+            return Err(Error::invalid(
+                "batching",
+                format!("max_bytes is more than the {max_message_size} bytes of a message"),
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,471 @@
+//! The producer as applications hold it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use minimq_protocol::Command;
+use minimq_protocol::body::MessageQueue;
+use tokio::time::Instant;
+
+use super::batcher::BatchedSend;
+use super::fast_path::FastSend;
+use super::outgoing::{Outgoing, Target};
+use super::receipt::{SendReceipt, SendStatus};
+use super::shared::Shared;
+use super::transaction::Transaction;
+use super::transaction_state::TransactionState;
+use super::{batcher, keyed, lanes, request_reply, transaction};
+use crate::core::ProducerMember;
+use crate::error::{Error, Result};
+use crate::figures::ProducerFigures;
+use crate::hooks::SendHook;
+use crate::message::Message;
+
+/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All methods take
+/// the message by value, wait while too many sends are in flight, and return an error after the time limit of the
+/// builder. Within that time they also wait for a broker's quota.
+///
+/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
+/// repeated, the message may be stored twice, with the same unique key. A topic with the attribute `dedup.window`
+/// prevents that: see [`Message::dedup_id`].
+///
+/// # Cancel safety
+///
+/// Any send may be dropped, for example in `select!`, and the producer stays usable. If the send was polled before, its
+/// message may or may not be stored, as after a timeout.
+#[derive(Clone)]
+pub struct Producer {
+    handle: Arc<Handle>,
+}
+
+/// Makes the producer leave its group when the last clone is dropped.
+pub(super) struct Handle {
+    shared: Arc<Shared>,
+}
+
+impl Producer {
+    pub(super) fn start(shared: Arc<Shared>) -> Result<Self> {
+        shared.core.check_open()?;
+        match shared.core.producers.entry(shared.group.clone()) {
+            dashmap::Entry::Occupied(_) => {
+                return Err(Error::GroupTaken {
+                    kind: "producer",
+                    group: shared.group.clone(),
+                });
+            }
+            dashmap::Entry::Vacant(entry) => {
+                entry.insert(shared.clone());
+            }
+        }
+        batcher::start(&shared);
+        Ok(Self {
+            handle: Arc::new(Handle { shared }),
+        })
+    }
+
+    fn shared(&self) -> &Arc<Shared> {
+        &self.handle.shared
+    }
+
+    /// The group.
+    pub fn group(&self) -> &str {
+        &self.shared().group
+    }
+
+    /// Sends a message to the next queue of its topic. Tries other brokers if one fails.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// let receipt = producer.send(Message::new("orders", "hello").tag("new")).await?;
+    /// println!("stored as {}", receipt.id);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn send(&self, message: Message) -> impl Future<Output = Result<SendReceipt>> + Send {
+        self.shared()
+            .sends
+            .count(1, FastSend::new(self.shared(), message))
+    }
+
+    /// Sends a message to this queue only.
+    pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
+        self.shared()
+            .sends
+            .counted(1, self.send_copy(Some(queue), message, None, None))
+            .await
+    }
+
+    /// Takes back a timed message, by the [handle](SendReceipt::recall_handle) in its receipt. `Ok` means that the message will
+    /// never be delivered. It fails once the message is due. Any producer may recall it, also more than once.
+    pub async fn recall(&self, handle: &str) -> Result<()> {
+        let shared = self.shared();
+        let recalled = shared
+            .core
+            .recall(Some(&shared.group), handle, shared.settings.timeout);
+        recalled.await.map(drop)
+    }
+
+    /// Sends a message that was exported, with the id and the born time that it had.
+    #[doc(hidden)]
+    pub async fn send_copy(
+        &self,
+        queue: Option<&MessageQueue>,
+        message: Message,
+        id: Option<&str>,
+        born_ms: Option<i64>,
+    ) -> Result<SendReceipt> {
+        let mut outgoing = match id {
+            Some(id)
+                if id.is_empty()
+                    || !id
+                        .bytes()
+                        .all(|byte| byte.is_ascii_graphic() && byte != b',') =>
+            {
+                return Err(Error::invalid(
+                    "id",
+                    format!("{id:?} is no id of a message"),
+                ));
+            }
+            Some(id) => Outgoing::with_key(self.shared(), message, id.to_owned())?,
+            None => Outgoing::single(self.shared(), message)?,
+        };
+        outgoing.born_ms = born_ms;
+        let Some(queue) = queue else {
+            return self.shared().send(&outgoing, Target::Any).await;
+        };
+        let topic = self.shared().core.wrap(&queue.topic);
+        if topic != outgoing.topic {
+            return Err(Error::invalid(
+                "queue",
+                format!("{queue} is not a queue of topic {}", outgoing.topic),
+            ));
+        }
+        let queue = MessageQueue::new(topic, &*queue.broker_name, queue.queue_id);
+        self.shared().send(&outgoing, Target::Queue(&queue)).await
+    }
+
+    /// As [`send_keyed`](Self::send_keyed), and the message belongs to this *message group*. Consumers that receive in order get one message
+    /// of a group at a time, and a failing one holds up only its own group.
+    pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
+        let name = minimq_protocol::properties::name::SHARDING_KEY;
+        self.send_keyed(group, message.property(name, group)).await
+    }
+
+    /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
+    /// While a broker is away, keys move to other queues and lose their order, unless the producer has
+    /// [`strict_order`](ProducerBuilder::strict_order).
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// for step in ["created", "paid"] {
+    ///     producer.send_keyed("order-17", Message::new("orders", step)).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn send_keyed(&self, key: &str, message: Message) -> Result<SendReceipt> {
+        let shared = self.shared();
+        if !shared.settings.strict_order {
+            return self
+                .send_selected(message, |queues| keyed::index_of(key, queues.len()))
+                .await;
+        }
+        let sending = async {
+            let outgoing = Outgoing::single(shared, message)?;
+            let deadline = Instant::now() + shared.settings.timeout;
+            let queue = shared.queue_of_key(&outgoing.topic, key);
+            let queue = shared.core.look_up_until(deadline, queue).await?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            shared
+                .send_within(&outgoing, Target::Queue(&queue), left)
+                .await
+        };
+        shared.sends.counted(1, sending).await
+    }
+
+    /// Sends a message to the queue whose index `select` returns. If it panics, the send fails with [`Error::Invalid`].
+    pub async fn send_selected<S>(&self, message: Message, select: S) -> Result<SendReceipt>
+    where
+        S: Fn(&[MessageQueue]) -> usize + Send + Sync,
+    {
+        let sending = async {
+            let outgoing = Outgoing::single(self.shared(), message)?;
+            self.shared()
+                .send(&outgoing, Target::Selected(&select))
+                .await
+        };
+        self.shared().sends.counted(1, sending).await
+    }
+
+    /// Sends a message without waiting for an answer. If it is lost, nobody notices.
+    pub async fn send_oneway(&self, message: Message) -> Result<()> {
+        let sending = async {
+            let outgoing = Outgoing::single(self.shared(), message)?;
+            self.shared().send_oneway(&outgoing).await
+        };
+        self.shared().sends.counted(1, sending).await
+    }
+
+    /// Sends messages of one topic in one request. Either all are stored or none. Together they must not exceed the
+    /// size limit of a message: see [`split_batch`].
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// producer.send_batch(vec![Message::new("orders", "a"), Message::new("orders", "b")]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn send_batch(&self, messages: Vec<Message>) -> Result<SendReceipt> {
+        let count = messages.len();
+        let sending = async {
+            let outgoing = Outgoing::batch(self.shared(), messages)?;
+            self.shared().send(&outgoing, Target::Any).await
+        };
+        self.shared().sends.counted(count, sending).await
+    }
+
+    /// Sends a message together with others that are sent at about the same time, see [`ProducerBuilder::batching`].
+    /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
+    /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
+    /// in a batch may be overtaken. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let producer = client.producer("web").batching(Batching::default()).build().await?;
+    /// let click = |page| producer.send_batched(Message::new("clicks", page));
+    /// tokio::try_join!(click("home"), click("cart"))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn send_batched(
+        &self,
+        message: Message,
+    ) -> impl Future<Output = Result<SendReceipt>> + Send {
+        self.shared()
+            .sends
+            .count(1, BatchedSend::new(self.shared(), message))
+    }
+
+    /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
+    /// [`ProducerBuilder::batching`]. Start many sends at a time: those with one key are stored in the order in which their
+    /// futures are first polled. If one fails, those with its key that wait behind it fail with [`Error::EarlierFailed`].
+    pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
+        let shared = self.shared();
+        shared
+            .sends
+            .counted(1, lanes::send(shared, key, message))
+            .await
+    }
+
+    /// What this producer has sent since its start.
+    pub fn figures(&self) -> ProducerFigures {
+        self.shared().sends.figures()
+    }
+
+    /// Sends a message that consumers see only after [`Transaction::commit`].
+    ///
+    /// The producer needs a [`transaction_checker`](ProducerBuilder::transaction_checker), which also decides if this is cancelled.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer, save_order: impl AsyncFn() -> bool) -> Result<()> {
+    /// let transaction = producer.begin(Message::new("orders", "paid")).await?;
+    /// if save_order().await {
+    ///     transaction.commit().await?;
+    /// } else {
+    ///     transaction.rollback().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn begin(&self, message: Message) -> Result<Transaction> {
+        self.shared()
+            .sends
+            .counted(1, transaction::begin(self.shared(), message))
+            .await
+    }
+
+    /// Sends a message, runs `local`, and commits or rolls back depending on its result. If that decision is lost or
+    /// is [`TransactionState::Unknown`], the broker asks the checker later.
+    pub async fn send_in_transaction<F, Fut>(
+        &self,
+        message: Message,
+        local: F,
+    ) -> Result<(SendReceipt, TransactionState)>
+    where
+        F: FnOnce(SendReceipt) -> Fut,
+        Fut: Future<Output = TransactionState>,
+    {
+        let transaction = self.begin(message).await?;
+        let receipt = transaction.receipt().clone();
+        if receipt.status != SendStatus::Stored {
+            transaction.rollback().await?;
+            return Ok((receipt, TransactionState::Rollback));
+        }
+        let state = local(receipt.clone()).await;
+        transaction.end(state).await?;
+        Ok((receipt, state))
+    }
+
+    /// Sends a message and waits for a consumer's reply.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// let timeout = std::time::Duration::from_secs(5);
+    /// let reply = producer.request(Message::new("prices", "item-4"), timeout).await?;
+    /// println!("{:?}", reply.body());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn request(&self, message: Message, timeout: Duration) -> Result<crate::Delivery> {
+        self.shared()
+            .sends
+            .counted(1, request_reply::request(self.shared(), message, timeout))
+            .await
+    }
+
+    /// Replies to a message that was sent with [`request`](Self::request).
+    pub async fn reply(
+        &self,
+        to: &crate::Delivery,
+        body: impl Into<bytes::Bytes>,
+    ) -> Result<SendReceipt> {
+        self.shared()
+            .sends
+            .counted(1, request_reply::reply(self.shared(), to, body.into()))
+            .await
+    }
+
+    /// Queues to which a topic's messages are sent.
+    pub async fn queues(&self, topic: &str) -> Result<Vec<MessageQueue>> {
+        let topic = self.shared().core.wrap(topic);
+        let route = self
+            .shared()
+            .core
+            .route_to_send(&topic, self.shared().settings.new_topic_queues)
+            .await?;
+        Ok(route.writable.to_vec())
+    }
+
+    /// Fetches the routes of these topics and connects to their brokers, so that the first send takes no longer than
+    /// others.
+    pub async fn warm_up(&self, topics: &[&str]) -> Result<()> {
+        let shared = self.shared();
+        for topic in topics {
+            let topic = shared.core.wrap(topic);
+            let route = shared
+                .core
+                .route_to_send(&topic, shared.settings.new_topic_queues)
+                .await?;
+            shared.topics.insert(topic, ());
+            for (_, addr) in route.each_broker() {
+                shared.core.remoting.connect(addr).await?;
+            }
+        }
+        shared.core.heartbeat().await;
+        Ok(())
+    }
+
+    /// Sends open batches, waits for sends in flight, and leaves the group. Later sends fail.
+    ///
+    /// Cancel safe: once polled, the shutdown goes on in its own task. Every caller waits for its end.
+    pub async fn shutdown(&self) {
+        self.shared().clone().stop().await;
+    }
+}
+
+impl std::fmt::Debug for Producer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Producer")
+            .field("group", &self.group())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let shared = self.shared.clone();
+        batcher::end(&shared);
+        if shared.leave() {
+            shared.core.clone().clean_up(async move {
+                shared.batching.close();
+                shared.batching.wait().await;
+                if let Some(tracer) = &shared.tracer {
+                    tracer.flush().await;
+                }
+                // Another producer may have the group by now.
+                if !shared.core.producers.contains_key(&shared.group) {
+                    shared.core.unregister_producer(&shared.group).await;
+                }
+            });
+        }
+    }
+}
+
+impl Shared {
+    /// Finishes the sends that have begun, and leaves the group.
+    async fn wind_down(self: Arc<Self>) {
+        let drained = async {
+            batcher::end(&self);
+            self.batching.close();
+            self.batching.wait().await;
+            let all = self.settings.max_in_flight;
+            self.in_flight.acquire_many(all).await
+        };
+        // When all permits are taken and the semaphore is closed, no send can start.
+        let drained = tokio::time::timeout(self.settings.timeout, drained).await;
+        self.in_flight.close();
+        drop(drained);
+        if let Some(tracer) = &self.tracer {
+            tracer.flush().await;
+        }
+        if self.leave() {
+            self.core.unregister_producer(&self.group).await;
+        }
+    }
+
+    /// Removes the producer from this client, so that another one may use the group. Returns false if that was
+    /// already done.
+    fn leave(&self) -> bool {
+        let first = !self.left.swap(true, Ordering::AcqRel);
+        if first {
+            self.core.producers.remove(&self.group);
+        }
+        first
+    }
+}
+
+impl ProducerMember for Shared {
+    fn topics(&self) -> Vec<String> {
+        self.topics
+            .iter()
+            .map(|topic| topic.key().clone())
+            .collect()
+    }
+
+    fn check_transaction(&self, addr: String, check: Command) {
+        transaction::check(self, addr, check);
+    }
+
+    fn stop(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        async move {
+            if let Some(running) = self.shutdown.begin() {
+                let producer = self.clone();
+                self.core.clean_up(async move {
+                    producer.wind_down().await;
+                    drop(running);
+                });
+            }
+            self.shutdown.ended().await;
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,48 @@
+//! What a filter is told, and how it can fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use wasmtime::AsContextMut;
+
+use crate::explained::describe_code;
+
+/// The subscription that a filter belongs to. The filter can read each part.
+#[derive(Debug, Clone, Default)]
+pub struct FilterContext {
+    /// Topic of the subscription. (The filter can also read the message's own topic.)
+    pub topic: Arc<str>,
+    /// Consumer group.
+    pub group: Arc<str>,
+    /// Class name of the subscription.
+    pub class_name: Arc<str>,
+}
+
+/// Why an instance could not be created.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InstanceError {
+    /// The limit of instances is reached.
+    #[error("{0} filter instances run already, that is the limit (maxFilterInstances)")]
+    TooMany(usize),
+    /// The start function, `_initialize` or `init` failed, or the memory does not fit.
+    #[error("{0}")]
+    Start(Failure),
+}
+
+/// Why a filter did not decide on a message. After any failure except [`Failure::Guest`], the instance must be
+/// replaced.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// The filter returned an error of its own.
+    #[error("the filter answered {}", describe_code(*.0))]
+    Guest(i32),
+    /// The filter exceeded the time for a message or for its start.
+    #[error("the filter took longer than {} ms", .0.as_millis())]
+    TimedOut(Duration),
+    /// The filter called `abort`, or panicked, with this text.
+    #[error("the filter aborted: {0}")]
+    Aborted(String),
+    /// The filter trapped.
+    #[error("the filter trapped: {0}")]
+    Trapped(String),
+}
