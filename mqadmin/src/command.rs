@@ -1,6 +1,7 @@
 //! Declares a command by its name, the struct of its options and an example, and makes a parser from that.
 
 use std::any::TypeId;
+use std::marker::PhantomData;
 use std::pin::Pin;
 
 use clap::builder::{StringValueParser, TypedValueParser};
@@ -28,8 +29,20 @@ pub(crate) struct CommandSpec {
     pub(crate) run: &'static dyn Handler,
 }
 
-/// The function of a command whose options are the fields of `A`.
-pub(crate) struct Run<A>(pub(crate) for<'c> fn(&'c Context, &'c A) -> Running<'c>);
+pub(crate) struct Run<A, F> {
+    function: F,
+    options: PhantomData<A>,
+}
+
+impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Run<A, F> {
+    /// The command's options are the fields of the function's second argument.
+    pub(crate) const fn of(function: F) -> Self {
+        Self {
+            function,
+            options: PhantomData,
+        }
+    }
+}
 
 /// A [`Run`] with any options.
 pub(crate) trait Handler {
@@ -38,13 +51,13 @@ pub(crate) trait Handler {
     fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> Running<'c>;
 }
 
-impl<A: Args> Handler for Run<A> {
+impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Handler for Run<A, F> {
     fn declare(&self, command: Command) -> Command {
         A::augment_args(command)
     }
 
     fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> Running<'c> {
-        Box::pin(async move { self.0(cx, &A::from_arg_matches(matches)?).await })
+        Box::pin(async move { (self.function)(cx, &A::from_arg_matches(matches)?).await })
     }
 }
 

@@ -88,6 +88,43 @@ mod tests {
         line.split(' ').map(str::to_owned).collect()
     }
 
+    /// Advice has placeholders and leaves options out, so only unknown commands and options count.
+    fn is_known(advice: &str) -> bool {
+        let line = words(advice);
+        let Some(call) = resolve(&line) else {
+            let is_placeholder = |word: &String| {
+                !word.chars().all(|letter| letter.is_ascii_alphabetic())
+                    || *word == word.to_uppercase()
+            };
+            let is_noun = Noun::named(&line[0]).is_some();
+            return line[0] == "help" || line.get(usize::from(is_noun)).is_none_or(is_placeholder);
+        };
+        !matches!(call.check(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
+    }
+
+    #[test]
+    fn each_command_that_errors_and_pages_advise_exists() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let parts = "README.md docs src broker client common filtersrv/src mqadmin namesrv proxy";
+        let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
+        let (mut count, mut unknown) = (0, Vec::new());
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+            }
+            let text = std::fs::read_to_string(&path).unwrap_or_default();
+            for rest in text.split(concat!("`", "mqadmin ")).skip(1) {
+                let advice = rest.split(['`', '\n', '|']).next().unwrap();
+                count += 1;
+                if !is_known(advice) {
+                    unknown.push(format!("{}: {advice}", path.display()));
+                }
+            }
+        }
+        assert!(count > 300 && unknown.is_empty(), "{count}: {unknown:#?}");
+        assert!(!is_known("topic grow T") && !is_known("topic alter T --size 1"));
+    }
+
     #[test]
     fn every_verb_exists_and_takes_its_example() {
         for noun in NOUNS {

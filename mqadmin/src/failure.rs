@@ -147,7 +147,7 @@ impl Failure {
                 ),
                 _ => None,
             },
-            Self::UnknownCluster { .. } => Some("`mqadmin clusterList` shows the clusters"),
+            Self::UnknownCluster { .. } => Some("`mqadmin cluster list` shows the clusters"),
             _ => None,
         }
     }
@@ -229,15 +229,15 @@ fn advice(error: &Error) -> Option<&'static str> {
             "give the name server's address with -n host:port or NAMESRV_ADDR, and see that mqnamesrv runs"
         }
         Error::TopicNotFound { .. } => {
-            "`mqadmin topicList` lists the topics, `mqadmin updateTopic` makes one"
+            "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
         }
         Error::GroupNotFound { .. } => {
-            "`mqadmin groupList` lists the groups of all brokers, `mqadmin consumerProgress` those that consume"
+            "`mqadmin group list` lists the groups of all brokers, `mqadmin consumerProgress` those that consume"
         }
         Error::FilterNotFound { .. } => {
             "`mqadmin filterVersions` and `filterAttachments` show the deployed filters"
         }
-        Error::BrokerNotFound { .. } => "`mqadmin clusterList` shows the brokers",
+        Error::BrokerNotFound { .. } => "`mqadmin cluster list` shows the brokers",
         Error::Invalid {
             what: "message id", ..
         } => "`mqadmin queryMsgByKey` prints the ids of messages",
@@ -248,7 +248,7 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::SendFailed { source, .. } => return advice(source),
         Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
             RefusalKind::NotMaster | RefusalKind::Stopping => {
-                "`mqadmin clusterList` shows the master as broker 0; during a handover, try again in a few seconds"
+                "`mqadmin cluster list` shows the master as broker 0; during a handover, try again in a few seconds"
             }
             RefusalKind::DiskFull => {
                 "free some space on the broker's disk, or delete old messages with `mqadmin deleteExpiredCommitLog`"
@@ -305,7 +305,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
             "`mqadmin topicStatus -t` shows the queues"
         }
         Cause::Missing(Item::ConsumerGroup) => {
-            "`mqadmin groupList` lists the groups of all brokers"
+            "`mqadmin group list` lists the groups of all brokers"
         }
         Cause::Missing(Item::ProducerGroup) => {
             "`mqadmin producer -b` lists the producers of a broker"

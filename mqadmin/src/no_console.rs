@@ -11,7 +11,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     example: "console",
 
     danger: None,
-    run: &Run::<()>(|_, ()| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) })),
+    run: &Run::of(async |_, (): &()| Err(Failure::Refused(MISSING.to_owned()))),
 }];
 
 /// A running console. This build cannot start one.

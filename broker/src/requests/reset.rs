@@ -78,7 +78,7 @@ pub(super) fn check_offset(
     offset: i64,
 ) -> Result<(i64, i64), Refusal> {
     let reader = broker.store.reader();
-    let min = reader.min_offset(topic, queue_id).get().max(0);
+    let min = broker.positions.first_offset(topic, queue_id);
     let max = reader.max_offset(topic, queue_id).get().max(min);
     if !(min..=max).contains(&offset) {
         return Err(Refusal::error(format!(

@@ -25,7 +25,6 @@ mod tables;
 mod times;
 mod topics;
 
-pub(crate) use account_quotas::AccountQuotas;
 pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
 pub(crate) use archived::{Archived, ArchivedTopic, asked_hours, long_hours};
 pub(crate) use catalog_copy::{CatalogCopy, CopyEdit};

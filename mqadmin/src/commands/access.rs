@@ -22,28 +22,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Create an account on brokers, or change its secret and permissions",
         example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
         danger: None,
-        run: &Run::<UpdateAclConfigArgs>(|cx, args| Box::pin(update(cx, args))),
+        run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteAclConfig",
         about: "Remove an account from brokers",
         example: "deleteAclConfig -c DefaultCluster -a billing",
         danger: Some("deletes the account"),
-        run: &Run::<DeleteAclConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
+        run: &Run::of(delete),
     },
     CommandSpec {
         name: "clusterAclConfigVersion",
         about: "Show which version of the access rules each broker has",
         example: "clusterAclConfigVersion -c DefaultCluster",
         danger: None,
-        run: &Run::<ClusterAclConfigVersionArgs>(|cx, args| Box::pin(versions(cx, args))),
+        run: &Run::of(versions),
     },
     CommandSpec {
         name: "updateGlobalWhiteAddr",
         about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
         danger: None,
-        run: &Run::<UpdateGlobalWhiteAddrArgs>(|cx, args| Box::pin(white_addresses(cx, args))),
+        run: &Run::of(white_addresses),
     },
 ];
 

@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Preview how given consumers would share the queues of a topic",
     example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",
     danger: None,
-    run: &Run::<AllocateMqArgs>(|cx, args| Box::pin(allocate(cx, args))),
+    run: &Run::of(allocate),
 }];
 
 #[derive(Args)]

@@ -30,42 +30,42 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
         danger: None,
-        run: &Run::<ClusterListArgs>(|cx, args| Box::pin(clusters(cx, args))),
+        run: &Run::of(clusters),
     },
     CommandSpec {
         name: "brokerStatus",
         about: "Show the runtime statistics of a broker, or of each one in a cluster",
         example: "brokerStatus -b 127.0.0.1:10911",
         danger: None,
-        run: &Run::<MembersArgs>(|cx, args| Box::pin(status(cx, args))),
+        run: &Run::of(status),
     },
     CommandSpec {
         name: "getBrokerConfig",
         about: "Show the settings of a broker, or of each one in a cluster",
         example: "getBrokerConfig -b 127.0.0.1:10911",
         danger: None,
-        run: &Run::<MembersArgs>(|cx, args| Box::pin(get_config(cx, args))),
+        run: &Run::of(get_config),
     },
     CommandSpec {
         name: "updateBrokerConfig",
         about: "Change a setting of a running broker, or of a cluster's masters",
         example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
         danger: None,
-        run: &Run::<UpdateBrokerConfigArgs>(|cx, args| Box::pin(update_config(cx, args))),
+        run: &Run::of(update_config),
     },
     CommandSpec {
         name: "wipeWritePerm",
         about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
         danger: Some("keeps producers away from the broker"),
-        run: &Run::<WritePermArgs>(|cx, args| Box::pin(permission(cx, args, false))),
+        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, false).await),
     },
     CommandSpec {
         name: "addWritePerm",
         about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",
         danger: None,
-        run: &Run::<WritePermArgs>(|cx, args| Box::pin(permission(cx, args, true))),
+        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, true).await),
     },
 ];
 
@@ -379,7 +379,7 @@ async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
     let found = places.into_iter().find(|place| place.addr == broker);
     found.map(|place| place.broker).ok_or_else(|| {
         Failure::NotFound(format!(
-            "no broker is registered at {broker}; `mqadmin clusterList` shows the brokers"
+            "no broker is registered at {broker}; `mqadmin cluster list` shows the brokers"
         ))
     })
 }

@@ -30,7 +30,7 @@ pub(super) const INIT: CommandSpec = CommandSpec {
     danger: Some(
         "moves the settings into a catalog, after which the cluster cannot go back to a release before 0.1.4",
     ),
-    run: &Run::<InitArgs>(|cx, args| Box::pin(init(cx, args))),
+    run: &Run::of(init),
 };
 
 pub(super) const JOIN: CommandSpec = CommandSpec {
@@ -38,7 +38,7 @@ pub(super) const JOIN: CommandSpec = CommandSpec {
     about: "Add a set with settings of its own to the catalog",
     example: "cluster join broker-b --prefer catalog",
     danger: None,
-    run: &Run::<JoinArgs>(|cx, args| Box::pin(join(cx, args))),
+    run: &Run::of(join),
 };
 
 pub(super) const STATUS: CommandSpec = CommandSpec {
@@ -46,7 +46,7 @@ pub(super) const STATUS: CommandSpec = CommandSpec {
     about: "Show the catalog's revision, and the state of each set",
     example: "cluster status",
     danger: None,
-    run: &Run::<ClusterArgs>(|cx, args| Box::pin(status(cx, args))),
+    run: &Run::of(status),
 };
 
 #[derive(Args, Default)]

@@ -22,7 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Check a configuration file, or compare the settings of a running cluster",
     example: "configCheck conf/broker.conf",
     danger: None,
-    run: &Run::<ConfigCheckArgs>(|cx, args| Box::pin(check(cx, args))),
+    run: &Run::of(check),
 }];
 
 #[derive(Args)]

@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Read messages of a topic to standard output or a file",
     example: "consume Orders --each json --file orders.jsonl",
     danger: None,
-    run: &Run::<ConsumeArgs>(|cx, args| Box::pin(consume(cx, args))),
+    run: &Run::of(consume),
 }];
 
 #[derive(Args)]

@@ -27,21 +27,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the dead letters that are not handled, with error and attempts",
         example: "deadLetterList -g billing --begin -2h",
         danger: None,
-        run: &Run::<DeadLetterListArgs>(|cx, args| Box::pin(list(cx, args))),
+        run: &Run::of(list),
     },
     CommandSpec {
         name: "deadLetterReplay",
         about: "Send dead letters to their group again",
         example: "deadLetterReplay -g billing --all",
         danger: Some("delivers dead letters to the group again"),
-        run: &Run::<HandleArgs>(|cx, args| Box::pin(handle(cx, args, Handling::Replay))),
+        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Replay).await),
     },
     CommandSpec {
         name: "deadLetterDiscard",
         about: "Give up on dead letters, so that they no longer count",
         example: "deadLetterDiscard -g billing -k order-17",
         danger: Some("takes dead letters off the list without delivering them"),
-        run: &Run::<HandleArgs>(|cx, args| Box::pin(handle(cx, args, Handling::Discard))),
+        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Discard).await),
     },
 ];
 

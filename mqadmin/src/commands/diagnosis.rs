@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Find the problems of a cluster, each with its effect and remedy",
     example: "clusterDiagnose",
     danger: None,
-    run: &Run::<ClusterDiagnoseArgs>(|cx, args| Box::pin(diagnose(cx, args))),
+    run: &Run::of(diagnose),
 }];
 
 #[derive(Args)]

@@ -24,14 +24,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Promote a slave to master",
         example: "electMaster -b broker-a",
         danger: Some("changes which broker takes the messages"),
-        run: &Run::<ElectMasterArgs>(|cx, args| Box::pin(elect(cx, args))),
+        run: &Run::of(elect),
     },
     CommandSpec {
         name: "cleanBrokerMetadata",
         about: "Remove a broker that is gone from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",
         danger: Some("removes a broker from its set"),
-        run: &Run::<CleanBrokerMetadataArgs>(|cx, args| Box::pin(remove(cx, args))),
+        run: &Run::of(remove),
     },
 ];
 
@@ -112,7 +112,7 @@ async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result
         return Ok(());
     }
     Err(Failure::NotFound(format!(
-        "cluster {cluster} has no broker {set}; `mqadmin clusterList` shows the brokers"
+        "cluster {cluster} has no broker {set}; `mqadmin cluster list` shows the brokers"
     )))
 }
 

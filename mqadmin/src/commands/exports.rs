@@ -49,21 +49,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Write the settings of topics and consumer groups to a JSON file",
         example: "exportMetadata -c DefaultCluster -f ./export",
         danger: None,
-        run: &Run::<ExportMetadataArgs>(|cx, args| Box::pin(metadata(cx, args))),
+        run: &Run::of(metadata),
     },
     CommandSpec {
         name: "exportConfigs",
         about: "Write the main settings of a cluster's masters to a JSON file",
         example: "exportConfigs -c DefaultCluster -f ./export",
         danger: None,
-        run: &Run::<ExportClusterArgs>(|cx, args| Box::pin(configs(cx, args))),
+        run: &Run::of(configs),
     },
     CommandSpec {
         name: "exportMetrics",
         about: "Write a cluster's rates, disk use and versions to a JSON file",
         example: "exportMetrics -c DefaultCluster -f ./export",
         danger: None,
-        run: &Run::<ExportClusterArgs>(|cx, args| Box::pin(metrics(cx, args))),
+        run: &Run::of(metrics),
     },
 ];
 

@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Run a filter module locally on a file or on the messages of a topic",
     example: "filterTest big-orders.wasm -t Orders --max 1000",
     danger: None,
-    run: &Run::<FilterTestArgs>(|cx, args| Box::pin(test(cx, args))),
+    run: &Run::of(test),
 }];
 
 #[derive(Args)]

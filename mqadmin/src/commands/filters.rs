@@ -25,14 +25,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the filters that filter servers run, with their statistics",
         example: "filterList",
         danger: None,
-        run: &Run::<FilterListArgs>(|cx, args| Box::pin(list(cx, args))),
+        run: &Run::of(list),
     },
     CommandSpec {
         name: "filterPush",
         about: "Upload a filter module to the filter servers of a topic",
         example: "filterPush big-orders.wasm -t Orders -g billing",
         danger: None,
-        run: &Run::<FilterPushArgs>(|cx, args| Box::pin(push(cx, args))),
+        run: &Run::of(push),
     },
 ];
 

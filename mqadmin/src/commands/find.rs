@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Find the newest messages by time, tag, SQL expression or text in the body",
     example: "findMessages Orders --begin -2h --text \"order 17\"",
     danger: None,
-    run: &Run::<FindMessagesArgs>(|cx, args| Box::pin(find(cx, args))),
+    run: &Run::of(find),
 }];
 
 #[derive(Args)]

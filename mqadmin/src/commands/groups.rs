@@ -23,21 +23,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Create a consumer group, or change its retry limit and other settings",
         example: "updateSubGroup -c DefaultCluster -g billing -r 3",
         danger: None,
-        run: &Run::<UpdateSubGroupArgs>(|cx, args| Box::pin(update(cx, args))),
+        run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteSubGroup",
         about: "Remove a consumer group; with -c also its retry and dead-letter topics",
         example: "deleteSubGroup -c DefaultCluster -g billing",
         danger: Some("deletes the consumer group"),
-        run: &Run::<DeleteSubGroupArgs>(|cx, args| Box::pin(delete(cx, args))),
+        run: &Run::of(delete),
     },
     CommandSpec {
         name: "getConsumerConfig",
         about: "Show the settings of a consumer group on each master",
         example: "getConsumerConfig -g billing",
         danger: None,
-        run: &Run::<GetConsumerConfigArgs>(|cx, args| Box::pin(config(cx, args))),
+        run: &Run::of(config),
     },
 ];
 

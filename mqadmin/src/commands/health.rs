@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Wait until brokers have started and can do their jobs",
     example: "clusterWait --brokers 2",
     danger: None,
-    run: &Run::<ClusterWaitArgs>(|cx, args| Box::pin(wait(cx, args))),
+    run: &Run::of(wait),
 }];
 
 #[derive(Args)]

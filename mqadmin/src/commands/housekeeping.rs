@@ -15,21 +15,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Delete the files of queues whose messages have all expired; their offsets go on",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         danger: None,
-        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::ExpiredQueues))),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredQueues).await),
     },
     CommandSpec {
         name: "cleanUnusedTopic",
         about: "Delete the consume queues of topics that a broker no longer has",
         example: "cleanUnusedTopic -b 127.0.0.1:10911",
         danger: Some("deletes the queues of topics that no broker has any more"),
-        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::UnusedTopics))),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::UnusedTopics).await),
     },
     CommandSpec {
         name: "deleteExpiredCommitLog",
         about: "Delete commit log files older than fileReservedTime now",
         example: "deleteExpiredCommitLog -b 127.0.0.1:10911",
         danger: Some("deletes commit-log files older than fileReservedTime now"),
-        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::ExpiredLog))),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredLog).await),
     },
 ];
 

@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Create or change the topics and groups of a file that exportMetadata wrote",
     example: "importMetadata ./export/metadata.json -c DefaultCluster",
     danger: None,
-    run: &Run::<ImportMetadataArgs>(|cx, args| Box::pin(import(cx, args))),
+    run: &Run::of(import),
 }];
 
 #[derive(Args)]

@@ -19,28 +19,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(damaged(cx, args))),
+        run: &Run::of(damaged),
     },
     CommandSpec {
         name: "mixedSubscriptions",
         about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(mixed(cx, args))),
+        run: &Run::of(mixed),
     },
     CommandSpec {
         name: "heldPulls",
         about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(held(cx, args))),
+        run: &Run::of(held),
     },
     CommandSpec {
         name: "queueLocks",
         about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(locks(cx, args))),
+        run: &Run::of(locks),
     },
 ];
 

@@ -21,21 +21,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
         danger: None,
-        run: &Run::<KvListArgs>(|cx, args| Box::pin(keys(cx, args))),
+        run: &Run::of(keys),
     },
     CommandSpec {
         name: "groupList",
         about: "List the consumer groups of brokers with their settings",
         example: "groupList -c DefaultCluster",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(groups(cx, args))),
+        run: &Run::of(groups),
     },
     CommandSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
         danger: None,
-        run: &Run::<MastersArgs>(|cx, args| Box::pin(accounts(cx, args))),
+        run: &Run::of(accounts),
     },
 ];
 

@@ -24,28 +24,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the connected members of a consumer group and its subscriptions",
         example: "consumerConnection -g billing",
         danger: None,
-        run: &Run::<ConsumerConnectionArgs>(|cx, args| Box::pin(connections(cx, args))),
+        run: &Run::of(connections),
     },
     CommandSpec {
         name: "producerConnection",
         about: "List the connected members of a producer group",
         example: "producerConnection -g shop -t Orders",
         danger: None,
-        run: &Run::<ProducerConnectionArgs>(|cx, args| Box::pin(producer_connections(cx, args))),
+        run: &Run::of(producer_connections),
     },
     CommandSpec {
         name: "producer",
         about: "List all producers that are connected to a broker",
         example: "producer -b 127.0.0.1:10911",
         danger: None,
-        run: &Run::<ProducerArgs>(|cx, args| Box::pin(producers(cx, args))),
+        run: &Run::of(producers),
     },
     CommandSpec {
         name: "consumerStatus",
         about: "Ask a group's consumers for their state, and report inconsistencies",
         example: "consumerStatus -g billing -i 127.0.0.1@4711",
         danger: None,
-        run: &Run::<ConsumerStatusArgs>(|cx, args| Box::pin(status(cx, args))),
+        run: &Run::of(status),
     },
 ];
 

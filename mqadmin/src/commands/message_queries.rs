@@ -42,28 +42,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Find a message by the id that the broker or its producer gave it",
         example: "queryMsgById -i 7F00000100002A9F0000000000000000",
         danger: None,
-        run: &Run::<QueryMsgByIdArgs>(|cx, args| Box::pin(by_id(cx, args))),
+        run: &Run::of(by_id),
     },
     CommandSpec {
         name: "queryMsgByKey",
         about: "Find the messages of a topic that have a given key",
         example: "queryMsgByKey -t Orders -k order-17",
         danger: None,
-        run: &Run::<QueryMsgByKeyArgs>(|cx, args| Box::pin(by_key(cx, args))),
+        run: &Run::of(by_key),
     },
     CommandSpec {
         name: "queryMsgByUniqueKey",
         about: "Find a message by the id that its producer gave it",
         example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
         danger: None,
-        run: &Run::<QueryMsgByUniqueKeyArgs>(|cx, args| Box::pin(by_unique_key(cx, args))),
+        run: &Run::of(by_unique_key),
     },
     CommandSpec {
         name: "queryMsgByOffset",
         about: "Show the message at a given offset of a queue",
         example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
         danger: None,
-        run: &Run::<QueryMsgByOffsetArgs>(|cx, args| Box::pin(by_offset(cx, args))),
+        run: &Run::of(by_offset),
     },
 ];
 

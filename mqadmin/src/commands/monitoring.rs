@@ -24,7 +24,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Watch all consumer groups, and report those that lag or stall",
     example: "startMonitoring --interval 60 --behind 10000",
     danger: None,
-    run: &Run::<StartMonitoringArgs>(|cx, args| Box::pin(watch(cx, args))),
+    run: &Run::of(watch),
 }];
 
 #[derive(Args)]

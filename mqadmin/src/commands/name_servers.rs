@@ -17,28 +17,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Set a key in a namespace on the name servers",
         example: "updateKvConfig -s ORDER_TOPIC_CONFIG -k Orders -v broker-a:4",
         danger: None,
-        run: &Run::<UpdateKvConfigArgs>(|cx, args| Box::pin(put(cx, args))),
+        run: &Run::of(put),
     },
     CommandSpec {
         name: "deleteKvConfig",
         about: "Remove a key from a namespace on the name servers",
         example: "deleteKvConfig -s ORDER_TOPIC_CONFIG -k Orders",
         danger: None,
-        run: &Run::<DeleteKvConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
+        run: &Run::of(delete),
     },
     CommandSpec {
         name: "getNamesrvConfig",
         about: "Show the settings of each name server",
         example: "getNamesrvConfig -n 127.0.0.1:9876",
         danger: None,
-        run: &Run::<()>(|cx, ()| Box::pin(get_config(cx))),
+        run: &Run::of(async |cx, (): &()| get_config(cx).await),
     },
     CommandSpec {
         name: "updateNamesrvConfig",
         about: "Change a setting of the running name servers",
         example: "updateNamesrvConfig -k orderMessageEnable -v true",
         danger: None,
-        run: &Run::<UpdateNamesrvConfigArgs>(|cx, args| Box::pin(update_config(cx, args))),
+        run: &Run::of(update_config),
     },
 ];
 

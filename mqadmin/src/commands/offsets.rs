@@ -25,21 +25,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Move a group's offsets to a point in time, to replay or skip messages",
         example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
         danger: Some("moves the group: messages are consumed again or skipped"),
-        run: &Run::<ResetOffsetByTimeArgs>(|cx, args| Box::pin(reset(cx, args))),
+        run: &Run::of(reset),
     },
     CommandSpec {
         name: "skipAccumulatedMessage",
         about: "Move a group's offsets to the end of a topic, past its backlog",
         example: "skipAccumulatedMessage -g billing -t Orders",
         danger: Some("skips every message the group has not consumed"),
-        run: &Run::<SkipAccumulatedMessageArgs>(|cx, args| Box::pin(skip(cx, args))),
+        run: &Run::of(skip),
     },
     CommandSpec {
         name: "cloneGroupOffset",
         about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",
         danger: Some("overwrites the offsets of the other group in that topic"),
-        run: &Run::<CloneGroupOffsetArgs>(|cx, args| Box::pin(clone(cx, args))),
+        run: &Run::of(clone),
     },
 ];
 

@@ -29,14 +29,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Show the roles, health, throughput, lag and disks on one screen",
         example: "status",
         danger: None,
-        run: &Run::<StatusArgs>(|cx, args| Box::pin(status(cx, args))),
+        run: &Run::of(status),
     },
     CommandSpec {
         name: "top",
         about: "Watch the busiest brokers and groups",
         example: "top --interval 2",
         danger: None,
-        run: &Run::<TopArgs>(|cx, args| Box::pin(top(cx, args))),
+        run: &Run::of(top),
     },
 ];
 

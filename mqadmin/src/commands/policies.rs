@@ -24,43 +24,43 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Allow or deny actions of a user on topics, groups or the cluster",
         example: "createAcl -c DefaultCluster -s User:billing -r Topic:Orders,Group:billing -a Sub -d Allow",
         danger: None,
-        run: &Run::<EntryArgs>(|cx, args| Box::pin(merge(cx, args, "create acl"))),
+        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "create acl").await),
     },
     CommandSpec {
         name: "updateAcl",
         about: "Replace a user's entries for some resources, as createAcl does",
         example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
         danger: None,
-        run: &Run::<EntryArgs>(|cx, args| Box::pin(merge(cx, args, "update acl"))),
+        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "update acl").await),
     },
     CommandSpec {
         name: "deleteAcl",
         about: "Remove a user's entry for one resource, or all its entries",
         example: "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
         danger: Some("deletes entries of the user's policies"),
-        run: &Run::<DeleteAclArgs>(|cx, args| Box::pin(delete(cx, args))),
+        run: &Run::of(delete),
     },
     CommandSpec {
         name: "getAcl",
         about: "Show the policies of a user",
         example: "getAcl -c DefaultCluster -s User:billing",
         danger: None,
-        run: &Run::<GetAclArgs>(|cx, args| Box::pin(get(cx, args))),
+        run: &Run::of(get),
     },
     CommandSpec {
         name: "listAcl",
         about: "List the policies of all users",
         example: "listAcl -c DefaultCluster -r Orders",
         danger: None,
-        run: &Run::<ListAclArgs>(|cx, args| Box::pin(list_acls(cx, args))),
+        run: &Run::of(list_acls),
     },
     CommandSpec {
         name: "copyAcl",
         about: "Add the policies of one broker to those of another",
         example: "copyAcl -f broker-a -t broker-b",
         danger: None,
-        run: &Run::<CopyAclArgs>(|cx, args| {
-            Box::pin(copy_acls(cx, &args.direction, args.subjects.as_ref()))
+        run: &Run::of(async |cx, args: &CopyAclArgs| {
+            copy_acls(cx, &args.direction, args.subjects.as_ref()).await
         }),
     },
     CommandSpec {
@@ -68,7 +68,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Say whether a user may do something, and by which rule",
         example: "aclCheck billing Sub Topic:Orders",
         danger: None,
-        run: &Run::<AclCheckArgs>(|cx, args| Box::pin(check(cx, args))),
+        run: &Run::of(check),
     },
 ];
 

@@ -25,21 +25,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Print the messages of a topic, selected by tag and time",
         example: "printMsg -t Orders -s TagA",
         danger: None,
-        run: &Run::<PrintMsgArgs>(|cx, args| Box::pin(print(cx, args))),
+        run: &Run::of(print),
     },
     CommandSpec {
         name: "printMsgByQueue",
         about: "Print the messages of one queue (-p true), or count them by tag (-f true)",
         example: "printMsgByQueue -t Orders -a broker-a -i 0 -p true -d true",
         danger: None,
-        run: &Run::<PrintMsgByQueueArgs>(|cx, args| Box::pin(print_queue(cx, args))),
+        run: &Run::of(print_queue),
     },
     CommandSpec {
         name: "consumeMessage",
         about: "Print messages from a topic, queue or offset without committing offsets",
         example: "consumeMessage -t Orders -b broker-a -i 0 -c 10",
         danger: None,
-        run: &Run::<ConsumeMessageArgs>(|cx, args| Box::pin(consume(cx, args))),
+        run: &Run::of(consume),
     },
 ];
 

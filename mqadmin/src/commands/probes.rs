@@ -27,21 +27,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
         danger: None,
-        run: &Run::<SendMsgStatusArgs>(|cx, args| Box::pin(send_status(cx, args))),
+        run: &Run::of(send_status),
     },
     CommandSpec {
         name: "checkMsgSendRT",
         about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
         danger: None,
-        run: &Run::<CheckMsgSendRtArgs>(|cx, args| Box::pin(check_times(cx, args))),
+        run: &Run::of(check_times),
     },
     CommandSpec {
         name: "clusterRT",
         about: "Measure the average send latency of each master, round after round",
         example: "clusterRT -c DefaultCluster -a 10 --times 1",
         danger: None,
-        run: &Run::<ClusterRtArgs>(|cx, args| Box::pin(measure_cluster(cx, args))),
+        run: &Run::of(measure_cluster),
     },
 ];
 

@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Show the lag of all consumer groups, or of one group queue by queue",
     example: "consumerProgress -g billing",
     danger: None,
-    run: &Run::<ConsumerProgressArgs>(|cx, args| Box::pin(progress(cx, args))),
+    run: &Run::of(progress),
 }];
 
 #[derive(Args, Default)]

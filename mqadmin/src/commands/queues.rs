@@ -15,7 +15,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Show a consume queue's entries, which point into the commit log",
     example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
     danger: None,
-    run: &Run::<QueryCqArgs>(|cx, args| Box::pin(entries(cx, args))),
+    run: &Run::of(entries),
 }];
 
 #[derive(Args)]

@@ -22,14 +22,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the quotas of topics, groups and accounts, and who is being limited",
         example: "quotaStatus -c DefaultCluster",
         danger: None,
-        run: &Run::<QuotaStatusArgs>(|cx, args| Box::pin(status(cx, args))),
+        run: &Run::of(status),
     },
     CommandSpec {
         name: "updateAccountQuota",
         about: "Limit how fast an account may send and consume at each broker",
         example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
         danger: None,
-        run: &Run::<UpdateAccountQuotaArgs>(|cx, args| Box::pin(update_account(cx, args))),
+        run: &Run::of(update_account),
     },
 ];
 

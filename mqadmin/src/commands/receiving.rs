@@ -23,7 +23,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
     danger: None,
-    run: &Run::<SetConsumeModeArgs>(|cx, args| Box::pin(set_mode(cx, args))),
+    run: &Run::of(set_mode),
 }];
 
 #[derive(Args)]

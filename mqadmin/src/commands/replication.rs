@@ -25,8 +25,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Show how far slaves are behind their masters",
         example: "haStatus -b broker-a",
         danger: None,
-        run: &Run::<HaStatusArgs>(|cx, args| {
-            Box::pin(repeat(cx, args.interval, args.times, || status(cx, args)))
+        run: &Run::of(async |cx, args: &HaStatusArgs| {
+            repeat(cx, args.interval, args.times, || status(cx, args)).await
         }),
     },
     CommandSpec {
@@ -34,8 +34,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Show the masters and in-sync sets that the name servers have agreed on",
         example: "getSyncStateSet -b broker-a",
         danger: None,
-        run: &Run::<GetSyncStateSetArgs>(|cx, args| {
-            Box::pin(repeat(cx, args.interval, args.times, || in_sync(cx, args)))
+        run: &Run::of(async |cx, args: &GetSyncStateSetArgs| {
+            repeat(cx, args.interval, args.times, || in_sync(cx, args)).await
         }),
     },
 ];

@@ -20,21 +20,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Remove a topic's messages, and keep its groups and offsets",
         example: "purgeTopic -t Orders --before -7d",
         danger: Some("removes the messages for all groups, also from the archive"),
-        run: &Run::<PurgeTopicArgs>(|cx, args| Box::pin(purge(cx, args))),
+        run: &Run::of(purge),
     },
     CommandSpec {
         name: "archiveStatus",
         about: "Show how far back topics reach, and whether the archive works",
         example: "archiveStatus -t Orders",
         danger: None,
-        run: &Run::<ArchivesArgs>(|cx, args| Box::pin(status(cx, args))),
+        run: &Run::of(status),
     },
     CommandSpec {
         name: "archiveVerify",
         about: "Read the archive, and list the segments that are missing or damaged",
         example: "archiveVerify -b broker-a",
         danger: None,
-        run: &Run::<ArchivesArgs>(|cx, args| Box::pin(verify(cx, args))),
+        run: &Run::of(verify),
     },
     CommandSpec {
         name: "archiveAdopt",
@@ -43,28 +43,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         danger: Some(
             "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
         ),
-        run: &Run::<MasterArgs>(|cx, args| Box::pin(adopt(cx, args))),
+        run: &Run::of(adopt),
     },
     CommandSpec {
         name: "archiveRecover",
         about: "Bring back a topic's expired messages that the archive still has",
         example: "archiveRecover -t Orders --keep 400d",
         danger: None,
-        run: &Run::<ArchiveRecoverArgs>(|cx, args| Box::pin(recover(cx, args))),
+        run: &Run::of(recover),
     },
     CommandSpec {
         name: "archiveOrphans",
         about: "List the objects in the archive that a broker does not use",
         example: "archiveOrphans -b broker-a",
         danger: None,
-        run: &Run::<MasterArgs>(|cx, args| Box::pin(list_orphans(cx, args))),
+        run: &Run::of(list_orphans),
     },
     CommandSpec {
         name: "archiveClean",
         about: "Delete the objects that archiveOrphans lists",
         example: "archiveClean -b broker-a",
         danger: Some("deletes the objects in the archive that this broker does not use"),
-        run: &Run::<MasterArgs>(|cx, args| Box::pin(remove_orphans(cx, args))),
+        run: &Run::of(remove_orphans),
     },
 ];
 

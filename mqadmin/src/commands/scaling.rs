@@ -26,7 +26,7 @@ pub(super) const RESIZE: CommandSpec = CommandSpec {
     about: "Change a topic's queues or broker sets, and keep the order of its messages",
     example: "topic resize Orders --queues 8 --sets broker-a,broker-b",
     danger: None,
-    run: &Run::<ResizeArgs>(|cx, args| Box::pin(resize(cx, args))),
+    run: &Run::of(resize),
 };
 
 pub(super) const DRAIN: CommandSpec = CommandSpec {
@@ -34,7 +34,7 @@ pub(super) const DRAIN: CommandSpec = CommandSpec {
     about: "Move a set's producers to the other sets, and keep the order of messages",
     example: "broker drain broker-a",
     danger: Some("pauses the set's ordered topics, and keeps producers away from it"),
-    run: &Run::<SetArgs>(|cx, args| Box::pin(turn(cx, args, Direction::Drain))),
+    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Drain).await),
 };
 
 pub(super) const RESUME: CommandSpec = CommandSpec {
@@ -42,7 +42,7 @@ pub(super) const RESUME: CommandSpec = CommandSpec {
     about: "Let a drained set take messages again",
     example: "broker resume broker-a",
     danger: None,
-    run: &Run::<SetArgs>(|cx, args| Box::pin(turn(cx, args, Direction::Resume))),
+    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Resume).await),
 };
 
 pub(super) const RETIRE: CommandSpec = CommandSpec {
@@ -50,7 +50,7 @@ pub(super) const RETIRE: CommandSpec = CommandSpec {
     about: "Take a drained set out of its cluster, if no message is left there",
     example: "broker retire broker-a --abandon dead-letters",
     danger: Some("takes the set out of all routes"),
-    run: &Run::<RetireArgs>(|cx, args| Box::pin(retire(cx, args))),
+    run: &Run::of(retire),
 };
 
 #[derive(Args)]

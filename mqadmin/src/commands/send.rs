@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Send messages from arguments, files or standard input",
     example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json",
     danger: None,
-    run: &Run::<SendArgs>(|cx, args| Box::pin(send(cx, args))),
+    run: &Run::of(send),
 }];
 
 #[derive(Args)]

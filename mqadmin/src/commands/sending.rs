@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Send one message to a topic, and show where it was stored",
     example: "sendMessage -t Orders -p hello -c TagA -k order-17",
     danger: None,
-    run: &Run::<SendMessageArgs>(|cx, args| Box::pin(send(cx, args))),
+    run: &Run::of(send),
 }];
 
 #[derive(Args)]

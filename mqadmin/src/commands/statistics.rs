@@ -25,14 +25,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Show the lag of every group on one broker, queue by queue",
         example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
         danger: None,
-        run: &Run::<BrokerConsumeStatsArgs>(|cx, args| Box::pin(consume_stats(cx, args))),
+        run: &Run::of(consume_stats),
     },
     CommandSpec {
         name: "statsAll",
         about: "Show how fast each topic is written, and how fast each group reads it",
         example: "statsAll -t Orders",
         danger: None,
-        run: &Run::<StatsAllArgs>(|cx, args| Box::pin(stats_all(cx, args))),
+        run: &Run::of(stats_all),
     },
 ];
 

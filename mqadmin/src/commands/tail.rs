@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
     danger: None,
-    run: &Run::<TailArgs>(|cx, args| Box::pin(tail(cx, args))),
+    run: &Run::of(tail),
 }];
 
 #[derive(Args)]

@@ -24,14 +24,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the timed messages that wait for a topic, the next one first",
         example: "timerList -t Orders -k order-17",
         danger: None,
-        run: &Run::<TimerListArgs>(|cx, args| Box::pin(list(cx, args))),
+        run: &Run::of(list),
     },
     CommandSpec {
         name: "timerRecall",
         about: "Take back timed messages, so that they are never delivered",
         example: "timerRecall -t Orders -k order-17",
         danger: Some("keeps the messages from ever being delivered"),
-        run: &Run::<TimerRecallArgs>(|cx, args| Box::pin(recall(cx, args))),
+        run: &Run::of(recall),
     },
 ];
 

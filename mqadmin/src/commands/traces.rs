@@ -17,7 +17,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Show who sent and who consumed a traced message, and when",
     example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",
     danger: None,
-    run: &Run::<QueryMsgTraceByIdArgs>(|cx, args| Box::pin(query(cx, args))),
+    run: &Run::of(query),
 }];
 
 #[derive(Args)]

@@ -27,43 +27,43 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Create a user on brokers",
         example: "createUser -c DefaultCluster -u billing -p secret123",
         danger: None,
-        run: &Run::<CreateUserArgs>(|cx, args| Box::pin(create(cx, args))),
+        run: &Run::of(create),
     },
     CommandSpec {
         name: "updateUser",
         about: "Change the password, type or status of a user",
         example: "updateUser -c DefaultCluster -u billing -s disable",
         danger: None,
-        run: &Run::<UpdateUserArgs>(|cx, args| Box::pin(update(cx, args))),
+        run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteUser",
         about: "Remove a user and its policies from brokers",
         example: "deleteUser -c DefaultCluster -u billing",
         danger: Some("deletes the user and its policies"),
-        run: &Run::<DeleteUserArgs>(|cx, args| Box::pin(delete(cx, args))),
+        run: &Run::of(delete),
     },
     CommandSpec {
         name: "getUser",
         about: "Show the type and status of a user",
         example: "getUser -c DefaultCluster -u billing",
         danger: None,
-        run: &Run::<GetUserArgs>(|cx, args| Box::pin(get(cx, args))),
+        run: &Run::of(get),
     },
     CommandSpec {
         name: "listUser",
         about: "List the users of brokers, without passwords",
         example: "listUser -c DefaultCluster",
         danger: None,
-        run: &Run::<ListUserArgs>(|cx, args| Box::pin(list_users(cx, args))),
+        run: &Run::of(list_users),
     },
     CommandSpec {
         name: "copyUser",
         about: "Copy users with their passwords from one broker to another",
         example: "copyUser -f broker-a -t broker-b",
         danger: None,
-        run: &Run::<CopyUserArgs>(|cx, args| {
-            Box::pin(copy_users(cx, &args.direction, args.usernames.as_ref()))
+        run: &Run::of(async |cx, args: &CopyUserArgs| {
+            copy_users(cx, &args.direction, args.usernames.as_ref()).await
         }),
     },
 ];
@@ -253,7 +253,7 @@ pub(super) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let users = parts(done, Option::into_iter);
     if users.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
-            "there is no user {name}; `mqadmin listUser` shows the users"
+            "there is no user {name}; `mqadmin user list` shows the users"
         )));
     }
     Ok(table(&users).missing(missing))

@@ -70,7 +70,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Show the cluster in a browser",
     example: "console --port 9877",
     danger: None,
-    run: &Run::<ConsoleArgs>(|cx, args| Box::pin(run(cx, args))),
+    run: &Run::of(run),
 }];
 
 #[derive(Args)]

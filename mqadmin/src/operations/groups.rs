@@ -154,8 +154,9 @@ pub(crate) async fn delete_group(
         .all(&brokers, |addr| find::<FullGroup>(cx, addr, group))
         .await;
     let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
-    let warning = is_unknown
-        .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
+    let warning = is_unknown.then(|| {
+        format!("no broker listed a group {group}; `mqadmin group list` shows the groups")
+    });
     let catalog = target.catalog(cx).await?;
     if target.cluster.is_some() && catalog.is_none() {
         cx.admin.check_name_server_access().await?;

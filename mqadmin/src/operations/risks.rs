@@ -68,7 +68,7 @@ impl Risk {
             (Self::MovedKeys { .. } | Self::StillPaused | Self::UnorderedGroup, _) => {
                 Reaction::Warn
             }
-            (Self::HiddenMessages { .. }, Verb | Console) | (_, Apply) => Reaction::Refuse,
+            (Self::HiddenMessages { .. }, Verb | Console | Import) | (_, Apply) => Reaction::Refuse,
             (risk, Import) if risk.concerns_stored_messages() => Reaction::Refuse,
             _ => Reaction::Warn,
         }

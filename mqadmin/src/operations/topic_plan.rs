@@ -84,11 +84,11 @@ impl TopicPlan<'_> {
                 });
             }
             if let Some(before) = before.filter(|before| before.read_queue_nums > read) {
+                risks.extend(self.hidden_messages(cx, set, read).await);
                 risks.push(Risk::FewerQueues {
                     before: before.read_queue_nums,
                     after: read,
                 });
-                risks.extend(self.hidden_messages(cx, set, read).await);
             }
         }
         for (set, before) in self.before {

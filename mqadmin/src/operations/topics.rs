@@ -465,7 +465,7 @@ async fn keep_unread_queues(
         if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
             return Err(Failure::Refused(format!(
                 "queue {} of {name} at {} holds messages that no group has read: lower writeQueueNums first, and readQueueNums when \
-                 they are consumed, with `mqadmin topic alter --set`. `mqadmin purgeTopic` gives them up",
+                 they are consumed, with `mqadmin topic alter --set`. `mqadmin topic purge` gives them up",
                 queue.queue_id, queue.broker_name
             )));
         }
@@ -527,7 +527,7 @@ pub(crate) async fn delete_topic(
         None => cx.admin.check_name_server_access().await?,
     }
     let warning = is_unknown.then(|| {
-        format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
+        format!("no name server knew a topic {topic}; `mqadmin topic list` shows the topics")
     });
     let deleted = delete_in_cluster(cx, topic, cluster, &masters, catalog.as_ref()).await?;
     Ok(TopicDeleted { warning, ..deleted })

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
 use minimq_protocol::internal::LOST_MESSAGES;
 
 use crate::context::Context;
@@ -32,7 +34,7 @@ impl fmt::Display for Loss {
     }
 }
 
-/// The losses in a broker's runtime table.
+/// The losses in a broker's runtime table, or in the fields of an answer.
 pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec<Loss> {
     let parse = |(key, count): (&String, &String)| {
         let (topic, group) = key.strip_prefix(LOST_MESSAGES)?.split_once('@')?;
@@ -46,17 +48,18 @@ pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec
     runtime.iter().filter_map(parse).collect()
 }
 
-/// Leaves out the masters that do not show their runtime table to this account.
+/// Leaves out the masters that do not answer.
 pub(crate) async fn of_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
     let mut masters = cx.places(cluster).await.unwrap_or_default();
     masters.retain(|place| place.id == 0);
-    let tables = cx
-        .all(&masters, |place| cx.admin.broker_runtime(&place.addr))
-        .await;
-    masters
-        .iter()
-        .zip(tables)
-        .flat_map(|(place, table)| listed_in(&place.broker, &table.unwrap_or_default()))
-        .filter(|loss| loss.group == group)
-        .collect()
+    let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
+    let answers = cx.all(&masters, async |master| {
+        let answer = cx.admin.raw(&master.addr, request.clone()).await.ok()?;
+        let fields = answer
+            .ext
+            .iter()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Some(listed_in(&master.broker, &fields.collect()))
+    });
+    answers.await.into_iter().flatten().flatten().collect()
 }

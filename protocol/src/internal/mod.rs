@@ -16,7 +16,7 @@ pub const PROBE_FIELD: &str = "probe";
 /// order of the queue ids, with commas between them.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
-/// Begins the keys of a broker's runtime table that count the messages which a group has lost. `TOPIC@GROUP` follows.
+/// Begins the keys of a broker's runtime table, and the fields of answer 208, that count the messages which a group has lost. `TOPIC@GROUP` follows.
 pub const LOST_MESSAGES: &str = "lostMessages.";
 
 /// In a request for the members of a group: names a topic whose subscriptions the broker is to compare. The answer then lists no

@@ -15,7 +15,9 @@ impl Monitored for Port {
 
     fn problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
-        problems.add(Impact::NotReady, ProblemKind::Proxy, self.unready_reason());
+        for reason in self.unready_reasons() {
+            problems.add(Impact::NotReady, ProblemKind::Proxy, Some(reason));
+        }
         problems.extend(security_warnings(None, &self.context.config.client_tls()));
         problems
     }

@@ -50,11 +50,18 @@ impl Port {
 
     /// Why balancers should send no clients here.
     pub(crate) fn unready_reason(&self) -> Option<String> {
-        if self.draining.is_cancelled() {
-            return Some("the proxy is stopping".to_owned());
-        }
-        minimq_common::tls::trouble(&*self.context.config)
-            .or_else(|| Some(self.reachability.outage()?.to_string()))
+        self.unready_reasons().next()
+    }
+
+    pub(crate) fn unready_reasons(&self) -> impl Iterator<Item = String> {
+        let reasons = [
+            self.draining
+                .is_cancelled()
+                .then(|| "the proxy is stopping".to_owned()),
+            minimq_common::tls::trouble(&*self.context.config),
+            self.reachability.outage().map(|outage| outage.to_string()),
+        ];
+        reasons.into_iter().flatten()
     }
 
     /// Why it serves nobody, if no other server can notice that.

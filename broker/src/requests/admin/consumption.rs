@@ -133,7 +133,13 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         (queue, progress)
     });
     body.offset_table = progress.collect();
-    Ok(success(request).with_body(body.to_wire()))
+    let mut answer = success(request).with_body(body.to_wire());
+    for loss in broker.positions.losses.list() {
+        if loss.group == group && rights.sees(group, &loss.topic) {
+            answer.ext.push(&loss.key(), &loss.messages.to_string());
+        }
+    }
+    Ok(answer)
 }
 
 /// Code 317.
@@ -196,7 +202,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     let reader = broker.store.reader();
     let mut body = TopicStatsTable::default();
     for queue_id in 0..queues_in_use(&settings) {
-        let min_offset = reader.min_offset(topic, queue_id).get().max(0);
+        let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
-use minimq_protocol::internal::LOST_MESSAGES;
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::{Command, name, version};
 use minimq_store::io::Space;
@@ -75,10 +74,7 @@ impl Table {
         }
         for loss in broker.positions.losses.list() {
             if broker.clock.now_ms() - loss.last_ms < LOSS_SHOWN_MS {
-                self.put(
-                    format!("{LOST_MESSAGES}{}@{}", loss.topic, loss.group),
-                    loss.messages,
-                );
+                self.put(loss.key(), loss.messages);
             }
         }
         for (key, value) in broker.check_health().to_fields() {

@@ -29,14 +29,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Copy a running broker's messages and settings to a folder or to S3",
         example: "backup /backups/broker-a -b broker-a",
         danger: None,
-        run: &Run::<BackupArgs>(|cx, args| Box::pin(take::backup(cx, args))),
+        run: &Run::of(take::backup),
     },
     CommandSpec {
         name: "restore",
         about: "Make a broker's store of a backup",
         example: "restore /backups/broker-a /var/lib/minimq/store",
         danger: None,
-        run: &Run::<RestoreArgs>(|cx, args| Box::pin(restore::restore(cx, args))),
+        run: &Run::of(restore::restore),
     },
 ];
 

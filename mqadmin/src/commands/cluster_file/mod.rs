@@ -35,21 +35,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Print the topics, groups, filters, users and quotas as a YAML file",
         example: "export > cluster.yaml",
         danger: None,
-        run: &Run::<ClusterArgs>(|cx, args| Box::pin(export(cx, args))),
+        run: &Run::of(export),
     },
     CommandSpec {
         name: "diff",
         about: "Check a cluster file, and show what apply would change",
         example: "diff -f cluster.yaml",
         danger: None,
-        run: &Run::<FileArgs>(|cx, args| Box::pin(diff(cx, args))),
+        run: &Run::of(diff),
     },
     CommandSpec {
         name: "apply",
         about: "Create and change what a cluster file names, and leave the rest alone",
         example: "apply -f cluster.yaml",
         danger: None,
-        run: &Run::<ApplyArgs>(|cx, args| Box::pin(apply(cx, &args.file, args.allow_loss))),
+        run: &Run::of(async |cx, args: &ApplyArgs| apply(cx, &args.file, args.allow_loss).await),
     },
 ];
 

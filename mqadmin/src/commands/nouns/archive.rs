@@ -16,7 +16,7 @@ pub(super) const NOUN: Noun = Noun {
             about: "Show how far back topics reach, and whether the archive works",
             example: "archive describe Orders",
             danger: None,
-            run: &Run::<DescribeArgs>(|cx, args| Box::pin(status(cx, &args.flat))),
+            run: &Run::of(async |cx, args: &DescribeArgs| status(cx, &args.flat).await),
         }),
         Verb::Alias("verify", "archiveVerify"),
         Verb::Alias("export", "archiveExport"),

@@ -24,14 +24,16 @@ pub(super) const NOUN: Noun = Noun {
             about: "Show a broker's settings, its set's health, and the messages left there",
             example: "broker describe broker-a",
             danger: None,
-            run: &Run::<BrokerArgs>(|cx, args| Box::pin(describe(cx, args))),
+            run: &Run::of(describe),
         }),
         Verb::Own(CommandSpec {
             name: "broker alter",
             about: "Change settings of a running broker",
             example: "broker alter broker-a --set maxMessageSize=1048576",
             danger: None,
-            run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args.broker.target(), &args.set))),
+            run: &Run::of(async |cx, args: &AlterArgs| {
+                alter(cx, args.broker.target(), &args.set).await
+            }),
         }),
         Verb::Own(scaling::DRAIN),
         Verb::Own(scaling::RESUME),

@@ -21,7 +21,7 @@ pub(super) const NOUN: Noun = Noun {
             about: "Change settings of all running masters and slaves",
             example: "cluster alter --set maxMessageSize=1048576",
             danger: None,
-            run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args))),
+            run: &Run::of(alter),
         }),
         Verb::Alias("wait", "clusterWait"),
         Verb::Own(cluster_catalog::INIT),

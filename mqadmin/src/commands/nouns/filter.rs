@@ -23,7 +23,7 @@ pub(super) const NOUN: Noun = Noun {
             about: "Show the versions of a deployed filter, and the groups that use it",
             example: "filter describe affordable",
             danger: None,
-            run: &Run::<DescribeArgs>(|cx, args| Box::pin(describe(cx, args))),
+            run: &Run::of(describe),
         }),
         Verb::Alias("deploy", "filterDeploy"),
         Verb::Alias("attach", "filterAttach"),

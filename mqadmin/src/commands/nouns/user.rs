@@ -20,28 +20,34 @@ pub(super) const NOUN: Noun = Noun {
             about: "Show a user's type, status and policies",
             example: "user describe billing",
             danger: None,
-            run: &Run::<Named<GetUserArgs>>(|cx, args| Box::pin(describe(cx, &args.flat))),
+            run: &Run::of(async |cx, args: &Named<GetUserArgs>| describe(cx, &args.flat).await),
         }),
         Verb::Own(CommandSpec {
             name: "user create",
             about: "Create a user; createAcl gives it rights",
             example: "user create billing --password -",
             danger: None,
-            run: &Run::<Named<CreateUserArgs>>(|cx, args| Box::pin(create(cx, args.flat.clone()))),
+            run: &Run::of(async |cx, args: &Named<CreateUserArgs>| {
+                create(cx, args.flat.clone()).await
+            }),
         }),
         Verb::Own(CommandSpec {
             name: "user alter",
             about: "Change the password, type or status of a user",
             example: "user alter billing -s disable",
             danger: None,
-            run: &Run::<Named<UpdateUserArgs>>(|cx, args| Box::pin(alter(cx, args.flat.clone()))),
+            run: &Run::of(async |cx, args: &Named<UpdateUserArgs>| {
+                alter(cx, args.flat.clone()).await
+            }),
         }),
         Verb::Own(CommandSpec {
             name: "user delete",
             about: "Delete a user and its policies",
             example: "user delete billing",
             danger: Some("deletes the user and its policies"),
-            run: &Run::<Named<DeleteUserArgs>>(|cx, args| Box::pin(delete(cx, args.flat.clone()))),
+            run: &Run::of(async |cx, args: &Named<DeleteUserArgs>| {
+                delete(cx, args.flat.clone()).await
+            }),
         }),
     ],
 };

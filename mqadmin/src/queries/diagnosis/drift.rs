@@ -180,7 +180,7 @@ async fn accounts(cx: &Context, sets: &[&Place], found: &mut Vec<Finding>) {
             "users differ",
             format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker, set.broker),
             "one set refuses a client that the other admits",
-            "compare `mqadmin listUser` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and `copyAcl` fill a new set",
+            "compare `mqadmin user list` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and `copyAcl` fill a new set",
         ));
     }
 }
