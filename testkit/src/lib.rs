@@ -4,6 +4,8 @@
 //! |---|---|
 //! | the settings of a role: loopback, a free port, a folder | [`Keys`] |
 //! | a role in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
+//! | several such roles | [`LocalCluster`] |
+//! | finding lost and reordered messages | [`Ledger`] |
 //! | a role as a process, which can be killed | [`Program`] |
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
 //! | waiting for a condition | [`wait`] |
@@ -12,14 +14,17 @@
 //! | a test whose tool or right is missing | [`skip`] |
 //! | the order in which a crate's modules may import each other | [`layers`] |
 //!
-//! A test of a whole cluster in one process uses `minimq::Cluster`, as users do.
+//! A test of a whole cluster in one process uses `minimq::Cluster`, as users do. The cluster of processes is
+//! `tests/processes.rs`, because only the root package knows where the programs are.
 #![forbid(unsafe_code)]
 
 pub mod alone;
 mod folder;
 mod keys;
 pub mod layers;
+mod ledger;
 mod local;
+mod local_cluster;
 pub mod ports;
 mod program;
 mod random;
@@ -28,7 +33,9 @@ pub mod wait;
 
 pub use folder::folder_in_memory;
 pub use keys::{Keys, ON_A_FULL_DISK};
+pub use ledger::Ledger;
 pub use local::{LocalBroker, name_server, name_server_with_silence};
+pub use local_cluster::LocalCluster;
 pub use program::Program;
 pub use random::Random;
 pub use rustix::process::Signal;

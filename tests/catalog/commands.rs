@@ -7,10 +7,10 @@ use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::Read;
 
-use super::fixture::{Account, Setup, TestCluster};
 use super::joining::{assert_says, send_one, setting, stored_messages};
 use crate::console::scene::{Console, text_of};
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Account, Setup, TestCluster};
 
 const KEEP_ALL: &str = r#"(module (memory (export "memory") 1) (func (export "minimq_filter_abi_1")) (func (export "filter") (result i32) (i32.const 1)))"#;
 

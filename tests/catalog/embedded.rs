@@ -12,9 +12,9 @@ use minimq_remoting::{Credentials, RequestSigner};
 use minimq_testkit::Program;
 use serde_json::json;
 
-use super::fixture::{Account, BROKERS, OPERATOR};
 use crate::broker_process::Wire;
 use crate::mqadmin::support::{Lab, WAIT, finish, register_ghost, runtime, tool};
+use crate::processes::{Account, BROKERS, OPERATOR};
 
 fn in_folder(folder: &Path) -> ClusterBuilder {
     Cluster::builder()

@@ -7,11 +7,11 @@ use minimq_protocol::header::FilterVersionRequest;
 use minimq_protocol::message::split_records;
 use minimq_testkit::Signal;
 
-use super::fixture::{Account, OPERATOR, Setup, TestCluster};
 use super::probes::{admits, first_answer, pull, reports, send};
 use crate::broker_process::Wire;
 use crate::mqadmin::filters::modulo;
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Account, OPERATOR, Setup, TestCluster};
 
 const ALL: [i64; 6] = [1, 2, 3, 4, 5, 6];
 

@@ -7,8 +7,8 @@ use std::sync::mpsc;
 use minimq_testkit::Program;
 use serde_json::json;
 
-use super::fixture::{Setup, TestCluster};
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Setup, TestCluster};
 
 #[track_caller]
 pub(super) fn assert_says(text: &str, parts: &[&str]) {

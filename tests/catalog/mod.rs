@@ -3,7 +3,6 @@
 mod commands;
 mod embedded;
 mod filters;
-pub(crate) mod fixture;
 mod joining;
 mod probes;
 mod returning;

@@ -5,9 +5,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
 
-use super::fixture::{Account, BROKERS, TestCluster};
 use crate::broker_process::Wire;
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Account, BROKERS, TestCluster};
 
 pub(super) fn send(sequence_id: i64) -> Command {
     let header = SendMessageRequest {

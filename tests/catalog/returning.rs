@@ -4,9 +4,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::DescribeForSdkRequest;
 
-use super::fixture::{Account, Setup, TestCluster};
 use super::joining::{assert_says, send_one, stored_messages};
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Account, Setup, TestCluster};
 
 fn has_topic(cluster: &TestCluster, broker: &str, topic: &str) -> bool {
     let answer = cluster.call(

@@ -7,9 +7,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use serde_json::json;
 
-use super::fixture::{Account, BROKERS, OPERATOR, Setup, TestCluster};
 use super::probes::{admits, first_answer, pull, reports, send, until_listening};
 use crate::mqadmin::support::WAIT;
+use crate::processes::{Account, BROKERS, OPERATOR, Setup, TestCluster};
 
 const APP: Account<'static> = Account {
     name: "app",

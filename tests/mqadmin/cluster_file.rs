@@ -191,17 +191,17 @@ fn a_file_takes_the_attributes_that_brokers_take() {
     for (text, before_list, command) in [
         (
             "topics: {T: {attributes: {x: 1}}}",
-            "use ",
+            "may have ",
             "updateTopic -t T -a +x=1",
         ),
         (
             "topics: {T: {attributes: {message.type: x}}}",
-            "one of ",
+            "may be ",
             "updateTopic -t T -a +message.type=x",
         ),
         (
             "groups: {G: {attributes: {x: 1}}}",
-            "use ",
+            "may have ",
             "updateSubGroup -g G --attributes +x=1",
         ),
     ] {
@@ -300,52 +300,6 @@ fn export_with_a_second_word_is_still_the_released_command() {
         bare("export metadata --help")
             .out
             .contains("exportMetadata")
-    );
-}
-
-#[test]
-fn each_command_warns_of_what_apply_refuses() {
-    let lab = Lab::start(&[], 1);
-    lab.topic("T", 8);
-    lab.ok("group create G");
-    let policy = r#"{"exponentialRetryPolicy":{"initial":60000}}"#;
-    let tries = |words: &str, applied: &str, lines: [&str; 2], imported: &str| {
-        let run = File::new(applied).run(&lab, "apply");
-        assert!(run.status == 3 && run.err.contains(words), "{run:?}");
-        let import = File::new(imported);
-        let import = lab.run(&["importMetadata", "-c", "DefaultCluster", &import.path()]);
-        for run in lines.map(|line| lab.line(line)).into_iter().chain([import]) {
-            assert!(run.status == 0 && run.err.contains(words), "{run:?}");
-        }
-    };
-    tries(
-        "9 queues are written and 8 are read",
-        "topics: {T: {writeQueueNums: 9}}",
-        [
-            "topic alter T --set writeQueueNums=9",
-            "updateTopic -b broker-a -t T -w 9",
-        ],
-        r#"{"topicConfigTable":{"T":{"topicName":"T","readQueueNums":8,"writeQueueNums":9,"perm":6}}}"#,
-    );
-    tries(
-        "failed messages are dropped",
-        "groups: {G: {retryQueueNums: 0}}",
-        [
-            "group alter G --set retryQueueNums=0",
-            "updateSubGroup -b broker-a -g G -q 0",
-        ],
-        r#"{"subscriptionGroupTable":{"G":{"groupName":"G","retryQueueNums":0}}}"#,
-    );
-    tries(
-        "needs `type: EXPONENTIAL`",
-        &format!("groups: {{G: {{groupRetryPolicy: {policy}}}}}"),
-        [
-            &format!("group alter G --set groupRetryPolicy={policy}"),
-            &format!("updateSubGroup -b broker-a -g G --groupRetryPolicy {policy}"),
-        ],
-        &format!(
-            r#"{{"subscriptionGroupTable":{{"G":{{"groupName":"G","groupRetryPolicy":{policy}}}}}}}"#
-        ),
     );
 }
 

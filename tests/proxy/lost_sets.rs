@@ -8,7 +8,7 @@ use minimq_testkit::Keys;
 
 use super::WAIT;
 use super::sdk::*;
-use crate::catalog::fixture::Setup;
+use crate::processes::Setup;
 
 #[test]
 fn message_groups_wait_for_a_lost_set_until_it_is_retired() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use minimq_client::{Client, Message, Outcome, Producer, PushConsumer, SendStatus, StartFrom};
 use minimq_protocol::message_id::OffsetId;
+use minimq_testkit::Ledger;
 use minimq_testkit::Program;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
@@ -181,14 +182,14 @@ impl Heard {
 pub(crate) fn check<'s>(broker: &Program, sent: impl Iterator<Item = &'s Taken>) {
     let sent: Vec<_> = sent.collect();
     let found = pull_when_shown(broker, sent.iter().map(|taken| (taken.queue, taken.offset)));
+    let mut ledger = Ledger::default();
     for taken in sent {
-        let (queue, offset, sender) = (taken.queue, taken.offset, taken.id.host);
-        assert_eq!(
-            found.get(&(queue, offset)),
-            Some(&taken.number.to_string()),
-            "queue {queue}, offset {offset} of {sender}"
-        );
+        ledger.acknowledge(((taken.queue, taken.offset), taken.number.to_string()));
     }
+    for message in found.clone() {
+        ledger.deliver(message);
+    }
+    ledger.check();
     for queue in 0..QUEUES {
         let numbers = found.range((queue, 0)..(queue + 1, 0));
         let numbers = numbers.map(|(_, body)| body.parse::<u32>().unwrap());

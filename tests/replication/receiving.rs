@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_client::{Client, StartFrom};
+use minimq_testkit::Ledger;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -16,24 +17,24 @@ const TOPIC: &str = "T";
 
 /// By queue and offset.
 #[derive(Default)]
-struct Ledger {
+struct Events {
     /// For each message whose acknowledgement was answered, the number of that event.
     acknowledged: BTreeMap<(i32, i64), u64>,
     events: u64,
     /// Those that a member has tried to acknowledge.
-    settled: BTreeSet<(i32, i64)>,
+    settled: Ledger<(i32, i64)>,
     came_again: BTreeSet<(i32, i64)>,
 }
 
 /// Three members of a group that receive what a [`Load`] sends.
 pub(crate) struct Receivers {
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<Mutex<Events>>,
     members: Vec<JoinHandle<()>>,
 }
 
 impl Receivers {
     pub(crate) async fn start(name_servers: &str) -> Self {
-        let ledger = Arc::<Mutex<Ledger>>::default();
+        let ledger = Arc::<Mutex<Events>>::default();
         let mut members = Vec::new();
         for member in 0..3 {
             let (own, ledger) = (Client::connect(name_servers).await.unwrap(), ledger.clone());
@@ -73,7 +74,9 @@ impl Receivers {
                     messages.retain(|one| {
                         member > 0 || one.attempts() > 0 || one.queue_offset() % 5 > 0
                     });
-                    ledger.lock().settled.extend(messages.iter().map(place));
+                    for message in &messages {
+                        ledger.lock().settled.deliver(place(message));
+                    }
                     if messages.is_empty() {
                         ticks.tick().await;
                     } else if receiver.ack_all(&messages).await.is_ok() {
@@ -111,15 +114,12 @@ impl Receivers {
         })
         .await;
         self.members.iter().for_each(JoinHandle::abort);
-        let ledger = self.ledger.lock();
+        let mut ledger = self.ledger.lock();
         assert_eq!(ledger.came_again, BTreeSet::new());
-        assert_eq!(
-            sent.copied
-                .iter()
-                .map(|one| (one.queue, one.offset))
-                .find(|place| !ledger.settled.contains(place)),
-            None
-        );
+        for message in &sent.copied {
+            ledger.settled.acknowledge((message.queue, message.offset));
+        }
+        ledger.settled.check();
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use minimq_testkit::Program;
 use minimq_testkit::Signal;
 
-use super::processes::Cluster;
+use super::start_cluster;
 use super::traffic::Traffic;
 
 /// Duration of the longer phases: 10 s, or `MINIMQ_SOAK_S`.
@@ -23,7 +22,7 @@ pub(crate) fn soak_or(seconds: u64) -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a soak; .ci/run full runs it"]
 async fn mixed_traffic_without_failures_is_delivered_correctly() {
-    let cluster = Cluster::start(2);
+    let cluster = start_cluster("ab");
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
     tokio::time::sleep(soak()).await;
@@ -33,17 +32,13 @@ async fn mixed_traffic_without_failures_is_delivered_correctly() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a soak; .ci/run full runs it"]
 async fn traffic_continues_after_each_role_was_stopped_and_killed() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = start_cluster("a");
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
     for how in [Signal::TERM, Signal::KILL] {
-        let roles: [fn(&mut Cluster) -> &mut Program; 3] = [
-            |cluster| &mut cluster.name_server,
-            |cluster| &mut cluster.filter_servers[0],
-            |cluster| &mut cluster.brokers[0],
-        ];
+        let roles = ["n0", "a-filter", "a"];
         for role in roles {
-            let role = role(&mut cluster);
+            let role = cluster.program(role);
             role.end(how);
             role.start_again();
             traffic.wait_until_delivered().await;
@@ -55,13 +50,13 @@ async fn traffic_continues_after_each_role_was_stopped_and_killed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a soak; .ci/run full runs it"]
 async fn traffic_continues_without_a_name_server() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = start_cluster("a");
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
-    cluster.name_server.end(Signal::KILL);
+    cluster.program("n0").end(Signal::KILL);
     tokio::time::sleep(soak()).await;
     traffic.wait_until_delivered().await;
-    cluster.name_server.start_again();
+    cluster.program("n0").start_again();
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }
@@ -69,16 +64,16 @@ async fn traffic_continues_without_a_name_server() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a soak; .ci/run full runs it"]
 async fn clients_find_a_broker_that_restarts_at_another_address() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = start_cluster("a");
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
     // A filter server has a fixed broker address, so a new one is needed too.
-    cluster.filter_servers[0].end(Signal::TERM);
-    cluster.brokers[0].end(Signal::TERM);
-    let moved = cluster.start_broker(0);
-    assert_ne!(moved.address, cluster.brokers[0].address);
-    cluster.brokers[0] = moved;
-    cluster.start_filter_server(0);
+    let before = cluster.addr("a").to_owned();
+    cluster.stop("a-filter");
+    cluster.stop("a");
+    cluster.define_broker("a", 0);
+    assert_ne!(cluster.addr("a"), before);
+    cluster.start("a");
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }
@@ -86,12 +81,12 @@ async fn clients_find_a_broker_that_restarts_at_another_address() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a soak; .ci/run full runs it"]
 async fn one_of_two_brokers_takes_all_traffic_while_the_other_is_down() {
-    let mut cluster = Cluster::start(2);
+    let mut cluster = start_cluster("ab");
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
-    cluster.brokers[1].end(Signal::KILL);
+    cluster.program("b").end(Signal::KILL);
     traffic.wait_until_delivered().await;
-    cluster.brokers[1].start_again();
+    cluster.program("b").start_again();
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }

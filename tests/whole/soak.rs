@@ -13,8 +13,8 @@ use minimq_protocol::body::TopicConfig;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use super::processes::Cluster;
 use super::roles::soak_or;
+use super::start_cluster;
 use super::traffic::{WAIT, connect, producer};
 
 const TOPIC: &str = "soak";
@@ -138,15 +138,15 @@ fn rss_anon(pid: u32) -> u64 {
 #[ignore = "a soak; .ci/run full runs it"]
 async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_memory_stays_constant()
  {
-    let cluster = Cluster::start(1);
-    let name_server = &cluster.name_server.address;
+    let mut cluster = start_cluster("a");
+    let name_server = &cluster.name_servers();
     let client = connect(name_server).await;
     let config = TopicConfig {
         read_queue_nums: 4,
         write_queue_nums: 4,
         ..TopicConfig::new(TOPIC)
     };
-    let broker = &cluster.brokers[0];
+    let broker = &*cluster.program("a");
     let admin = client.admin();
     admin.create_topic(&broker.address, &config).await.unwrap();
 

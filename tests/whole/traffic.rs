@@ -5,7 +5,7 @@
 //! * messages of rolled-back transactions, and messages that a filter drops, are not delivered
 //! * each request gets its own reply
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,11 +14,12 @@ use minimq_client::{
     Client, Delivery, Filter, Message, Producer, PushConsumer, StartFrom, TransactionState,
 };
 use minimq_protocol::body::TopicConfig;
+use minimq_testkit::Ledger;
 use minimq_testkit::wait::Within;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::processes::Cluster;
+use crate::processes::TestCluster;
 
 /// After an outage, all messages are delivered again within 35 s; a slow machine may need longer.
 const LONG: Duration = Duration::from_secs(120);
@@ -63,68 +64,35 @@ impl Kind {
     }
 }
 
-/// What has to be delivered, and what was.
-#[derive(Debug, Default)]
-struct Ledger {
-    /// Numbers of the messages that must be delivered, by kind.
-    expected: BTreeMap<Kind, BTreeSet<u64>>,
-    /// Numbers of the delivered messages.
-    got: BTreeMap<Kind, BTreeSet<u64>>,
-    /// Number of repeated deliveries.
-    repeated: u64,
-    /// Largest delivered offset of each queue of the ordered topic.
-    ordered: BTreeMap<String, i64>,
-    /// Descriptions of all errors.
-    errors: Vec<String>,
-}
-
-type SharedLedger = Arc<Mutex<Ledger>>;
+type SharedLedger = Arc<Mutex<Ledger<(Kind, u64)>>>;
 
 fn number(delivery: &Delivery) -> u64 {
     String::from_utf8_lossy(delivery.body()).parse().unwrap()
 }
 
-fn expect_message(ledger: &SharedLedger, kind: Kind, number: u64) {
-    ledger
-        .lock()
-        .expected
-        .entry(kind)
-        .or_default()
-        .insert(number);
-}
-
 fn note(ledger: &SharedLedger, kind: Kind, delivery: &Delivery) {
     let mut ledger = ledger.lock();
     let number = number(delivery);
-    let new = ledger.got.entry(kind).or_default().insert(number);
-    ledger.repeated += u64::from(!new);
+    if kind == Kind::Ordered {
+        return ledger.deliver_in_order((kind, number), delivery.queue(), delivery.queue_offset());
+    }
+    ledger.deliver((kind, number));
     match kind {
-        Kind::Ordered => {
-            let offset = delivery.queue_offset();
-            let queue = delivery.queue().to_string();
-            let last = ledger.ordered.entry(queue.clone()).or_insert(-1);
-            let ahead = offset > *last + 1;
-            *last = offset.max(*last);
-            if ahead {
-                let text = format!("{queue}: offset {offset} was delivered before an earlier one");
-                ledger.errors.push(text);
-            }
-        }
         Kind::Delayed => {
             // Delay level 1 is one second.
             let early = delivery.born_ms() + 1000 - now_ms();
             if early > 20 {
                 let text = format!("message {number} was delivered {early} ms too early");
-                ledger.errors.push(text);
+                ledger.fault(text);
             }
         }
         Kind::Transaction if rolls_back(number) => {
             let text = format!("message {number} was delivered although it was rolled back");
-            ledger.errors.push(text);
+            ledger.fault(text);
         }
         Kind::Filtered if !passes(number) => {
             let text = format!("message {number} was delivered although the filter drops it");
-            ledger.errors.push(text);
+            ledger.fault(text);
         }
         _ => {}
     }
@@ -214,22 +182,22 @@ async fn send(producer: &Producer, kind: Kind, number: u64) -> bool {
 
 impl Traffic {
     /// Creates the topics on every broker, and starts producers and consumers.
-    pub(crate) async fn start(cluster: &Cluster) -> Self {
-        let name_server = &cluster.name_server.address;
+    pub(crate) async fn start(cluster: &TestCluster) -> Self {
+        let name_server = cluster.addr("n0");
         let (asking, answering) = (connect(name_server).await, connect(name_server).await);
         let admin = asking.admin();
         for kind in KINDS {
-            for broker in &cluster.brokers {
+            for broker in cluster.brokers() {
                 let config = TopicConfig {
                     read_queue_nums: 4,
                     write_queue_nums: 4,
                     ..TopicConfig::new(kind.topic())
                 };
-                admin.create_topic(&broker.address, &config).await.unwrap();
+                admin.create_topic(broker, &config).await.unwrap();
             }
             WAIT.until_async("every broker is in the route", async || {
                 let route = admin.topic_route(kind.topic()).await;
-                route.is_ok_and(|route| route.data.broker_datas.len() == cluster.brokers.len())
+                route.is_ok_and(|route| route.data.broker_datas.len() == cluster.brokers().count())
             })
             .await;
         }
@@ -248,7 +216,7 @@ impl Traffic {
                 let mut number = 0;
                 while !stop.load(Ordering::Relaxed) {
                     if send(&producer, kind, number).await {
-                        expect_message(&ledger, kind, number);
+                        ledger.lock().acknowledge((kind, number));
                     }
                     number += 1;
                     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -267,20 +235,20 @@ impl Traffic {
 
     /// Waits until new messages of every kind are acknowledged and delivered.
     pub(crate) async fn wait_until_delivered(&self) {
-        let counts = |table: &BTreeMap<Kind, BTreeSet<u64>>| -> Vec<usize> {
+        let counts = |messages: &BTreeSet<(Kind, u64)>| -> Vec<usize> {
             KINDS
-                .map(|kind| table.get(&kind).map_or(0, BTreeSet::len))
+                .map(|kind| messages.range((kind, 0)..=(kind, u64::MAX)).count())
                 .to_vec()
         };
         let (expected, got) = {
             let ledger = self.ledger.lock();
-            (counts(&ledger.expected), counts(&ledger.got))
+            (counts(ledger.acknowledged()), counts(ledger.delivered()))
         };
         let begin = Instant::now();
         loop {
             let now = {
                 let ledger = self.ledger.lock();
-                (counts(&ledger.expected), counts(&ledger.got))
+                (counts(ledger.acknowledged()), counts(ledger.delivered()))
             };
             let grew = |now: &[usize], before: &[usize]| {
                 now.iter()
@@ -307,28 +275,8 @@ impl Traffic {
         for sender in self.senders {
             producers.push(sender.await.unwrap());
         }
-        let missing = || -> BTreeMap<Kind, Vec<u64>> {
-            let ledger = self.ledger.lock();
-            ledger
-                .expected
-                .iter()
-                .filter_map(|(kind, expected)| {
-                    let none = BTreeSet::new();
-                    let got = ledger.got.get(kind).unwrap_or(&none);
-                    let missing: Vec<u64> = expected.difference(got).copied().collect();
-                    (!missing.is_empty()).then_some((*kind, missing))
-                })
-                .collect()
-        };
-        let begin = Instant::now();
-        while !missing().is_empty() {
-            assert!(
-                begin.elapsed() < LONG,
-                "acknowledged but not delivered: {:?}",
-                missing()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        WAIT.attempt_async(async || self.ledger.lock().is_complete())
+            .await;
         for consumer in &self.consumers {
             consumer.shutdown().await;
         }
@@ -336,13 +284,12 @@ impl Traffic {
             client.shutdown().await;
         }
         let ledger = self.ledger.lock();
-        assert!(ledger.errors.is_empty(), "{:#?}", ledger.errors);
-        let sizes: Vec<_> = ledger
-            .expected
-            .iter()
-            .map(|(kind, expected)| (*kind, expected.len()))
-            .collect();
-        println!("acknowledged {sizes:?}, repeated {}", ledger.repeated);
+        ledger.check();
+        println!(
+            "acknowledged {}, repeated {}",
+            ledger.acknowledged().len(),
+            ledger.repeats()
+        );
     }
 }
 

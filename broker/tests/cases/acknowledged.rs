@@ -9,7 +9,7 @@ use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 use parking_lot::Mutex;
 
-use super::invariants::Ledger;
+use super::invariants::GroupLedgers;
 use super::support::*;
 
 const QUEUES: i32 = 4;
@@ -20,7 +20,7 @@ async fn produce(
     name: String,
     count: usize,
     len: usize,
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<Mutex<GroupLedgers>>,
 ) {
     const IN_FLIGHT: usize = 16;
     let mut wire = Wire::connect(addr).await;
@@ -60,7 +60,7 @@ async fn produce(
 }
 
 /// Pulls every queue to its end over one connection.
-async fn drain(broker: &TestBroker, group: &str, ledger: &Mutex<Ledger>) {
+async fn drain(broker: &TestBroker, group: &str, ledger: &Mutex<GroupLedgers>) {
     let mut wire = broker.connect().await;
     for queue in 0..QUEUES {
         let mut offset = 0;
@@ -81,7 +81,7 @@ async fn drain(broker: &TestBroker, group: &str, ledger: &Mutex<Ledger>) {
     }
 }
 
-fn note(ledger: &mut Ledger, group: &str, queue: i32, pulled: &Pulled) {
+fn note(ledger: &mut GroupLedgers, group: &str, queue: i32, pulled: &Pulled) {
     for (message, body) in pulled.messages.iter().zip(pulled.bodies()) {
         assert!(message.body_crc_holds());
         let queue = ("T".to_owned(), queue);
@@ -89,7 +89,7 @@ fn note(ledger: &mut Ledger, group: &str, queue: i32, pulled: &Pulled) {
     }
 }
 
-fn no_faults(ledger: &Mutex<Ledger>, groups: &[&str]) {
+fn no_faults(ledger: &Mutex<GroupLedgers>, groups: &[&str]) {
     let faults = ledger.lock().faults(groups);
     assert!(
         faults.is_empty(),
@@ -104,8 +104,8 @@ async fn produce_with(
     producers: usize,
     count: usize,
     len: usize,
-) -> Arc<Mutex<Ledger>> {
-    let ledger = Arc::new(Mutex::new(Ledger::default()));
+) -> Arc<Mutex<GroupLedgers>> {
+    let ledger = Arc::new(Mutex::new(GroupLedgers::default()));
     let mut setup = broker.connect().await;
     ok(&setup.create_topic("T", QUEUES, QUEUES, 6).await);
     let all: Vec<_> = (0..producers)
@@ -166,7 +166,7 @@ async fn consume(
     group: &'static str,
     queue: i32,
     crash_every: usize,
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<Mutex<GroupLedgers>>,
     done: Arc<AtomicBool>,
 ) {
     loop {
@@ -208,7 +208,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
     let mut broker = TestBroker::start().await;
     let mut setup = broker.connect().await;
     ok(&setup.create_topic("T", QUEUES, QUEUES, 6).await);
-    let ledger = Arc::new(Mutex::new(Ledger::default()));
+    let ledger = Arc::new(Mutex::new(GroupLedgers::default()));
     let done = Arc::new(AtomicBool::new(false));
     let mut consumers = Vec::new();
     for (group, crash_every) in [("Steady", usize::MAX), ("Crashing", 7)] {

@@ -1,32 +1,33 @@
 //! Checks two invariants: every acknowledged message is delivered to every group at least once, and the messages of a queue are delivered
 //! in the order in which they were acknowledged to their producer.
 //!
-//! A test records acknowledgements and deliveries in a [`Ledger`]. [`Ledger::faults`] lists all violations.
+//! A test records acknowledgements and deliveries in a [`GroupLedgers`]. [`GroupLedgers::faults`] lists all violations.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use minimq_testkit::Ledger;
 
 /// Topic and queue.
 pub type Queue = (String, i32);
+/// Queue and offset.
+type Place = (Queue, i64);
 
 #[derive(Debug, Default)]
-pub struct Ledger {
-    /// Body by offset, for each queue.
-    acknowledged: BTreeMap<Queue, BTreeMap<i64, String>>,
+pub struct GroupLedgers {
+    /// The bodies.
+    acknowledged: BTreeMap<Place, String>,
     /// The last offset that was acknowledged to each producer on each queue.
     last_of_producer: HashMap<(String, Queue), i64>,
-    /// The messages that each group got from each queue, in order.
-    delivered: BTreeMap<(String, Queue), Vec<(i64, String)>>,
+    groups: BTreeMap<String, Ledger<(Place, String)>>,
     faults: Vec<String>,
 }
 
-impl Ledger {
+impl GroupLedgers {
     /// Records an acknowledged send of `producer`.
     pub fn acknowledged(&mut self, producer: &str, queue: &Queue, offset: i64, body: &str) {
         let known = self
             .acknowledged
-            .entry(queue.clone())
-            .or_default()
-            .insert(offset, body.to_owned());
+            .insert((queue.clone(), offset), body.to_owned());
         if let Some(known) = known {
             self.faults
                 .push(format!("{queue:?} {offset} is both {known} and {body}"));
@@ -45,52 +46,36 @@ impl Ledger {
 
     /// Records a delivery to a consumer of `group`.
     pub fn delivered(&mut self, group: &str, queue: &Queue, offset: i64, body: &str) {
-        self.delivered
-            .entry((group.to_owned(), queue.clone()))
+        let message = ((queue.clone(), offset), body.to_owned());
+        self.groups
+            .entry(group.to_owned())
             .or_default()
-            .push((offset, body.to_owned()));
+            .deliver_in_order(message, queue, offset);
     }
 
     /// Number of acknowledged messages.
     pub fn count(&self) -> usize {
-        self.acknowledged.values().map(BTreeMap::len).sum()
+        self.acknowledged.len()
     }
 
     /// All violations.
     pub fn faults(&self, groups: &[&str]) -> Vec<String> {
         let mut faults = self.faults.clone();
         for group in groups {
-            for (queue, messages) in &self.acknowledged {
-                let key = (group.to_string(), queue.clone());
-                let got = self.delivered.get(&key).map_or(&[][..], Vec::as_slice);
-                let by_offset: HashMap<i64, &str> =
-                    got.iter().map(|(at, body)| (*at, body.as_str())).collect();
-                for (offset, body) in messages {
-                    match by_offset.get(offset) {
-                        None => faults.push(format!("{group} never got {queue:?} {offset} {body}")),
-                        Some(other) if other != body => faults.push(format!(
-                            "{group} got {other} as {queue:?} {offset}, acknowledged was {body}"
-                        )),
-                        Some(_) => {}
-                    }
-                }
+            let mut ledger = self.groups.get(*group).cloned().unwrap_or_default();
+            for (place, body) in &self.acknowledged {
+                ledger.acknowledge((place.clone(), body.clone()));
             }
-        }
-        for ((group, queue), got) in &self.delivered {
-            // Redeliveries are allowed. The first deliveries must be in order.
-            let mut highest = -1;
-            let mut bodies: HashMap<i64, &str> = HashMap::new();
-            for (offset, body) in got {
-                if *offset > highest + 1 {
-                    faults.push(format!(
-                        "{group} got {queue:?} {offset} right after {highest}"
-                    ));
-                }
-                highest = highest.max(*offset);
-                if *bodies.entry(*offset).or_insert(body) != body {
-                    faults.push(format!("{group} got two bodies as {queue:?} {offset}"));
-                }
+            let places = BTreeSet::from_iter(ledger.delivered().iter().map(|(place, _)| place));
+            if places.len() < ledger.delivered().len() {
+                faults.push(format!("{group} got two bodies at one offset"));
             }
+            faults.extend(
+                ledger
+                    .faults()
+                    .iter()
+                    .map(|fault| format!("{group}: {fault}")),
+            );
         }
         faults
     }
@@ -100,7 +85,7 @@ impl Ledger {
 fn the_checker_finds_each_kind_of_fault() {
     let queue = || ("T".to_owned(), 0);
     let filled = |got: &[(i64, &str)]| {
-        let mut ledger = Ledger::default();
+        let mut ledger = GroupLedgers::default();
         for (offset, body) in [(0, "a"), (1, "b"), (2, "c")] {
             ledger.acknowledged("p", &queue(), offset, body);
         }
@@ -119,11 +104,11 @@ fn the_checker_finds_each_kind_of_fault() {
     ] {
         assert!(!filled(bad).is_empty(), "{bad:?}");
     }
-    let mut twice = Ledger::default();
+    let mut twice = GroupLedgers::default();
     twice.acknowledged("p", &queue(), 1, "a");
     twice.acknowledged("q", &queue(), 1, "b");
     assert!(twice.faults(&[]).len() == 1);
-    let mut backwards = Ledger::default();
+    let mut backwards = GroupLedgers::default();
     backwards.acknowledged("p", &queue(), 1, "a");
     backwards.acknowledged("p", &queue(), 0, "b");
     assert!(backwards.faults(&[]).len() == 1);

@@ -1,12 +1,11 @@
 //! Two name servers and two broker sets. Clients reach each server through a proxy, which can make it hang.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use minimq_client::{Admin, Client, ClientBuilder, Delivery, MessageQueue};
 use minimq_protocol::body::TopicConfig;
-use minimq_testkit::{Keys, LocalBroker, name_server, ports};
+use minimq_testkit::LocalCluster;
 
 use crate::support::WAIT;
 use crate::support::proxy::{Fault, Proxy};
@@ -37,8 +36,7 @@ impl Server {
 
 pub(super) struct Cluster {
     folder: PathBuf,
-    name_servers: Vec<minimq_namesrv::Running>,
-    brokers: Vec<LocalBroker>,
+    local: LocalCluster,
     proxies: BTreeMap<Server, Proxy>,
 }
 
@@ -46,12 +44,15 @@ impl Cluster {
     pub(super) async fn start(folder: &Path) -> Self {
         let mut cluster = Self {
             folder: folder.to_owned(),
-            name_servers: Vec::new(),
-            brokers: Vec::new(),
+            local: LocalCluster::start(2),
             proxies: BTreeMap::new(),
         };
-        for server in Server::NAME_SERVERS {
-            cluster.start_name_server(server).await;
+        for (server, addr) in Server::NAME_SERVERS
+            .into_iter()
+            .zip(cluster.local.name_servers())
+        {
+            let proxy = Proxy::start(([127, 0, 0, 1], 0).into(), addr.parse().unwrap()).await;
+            cluster.proxies.insert(server, proxy);
         }
         for server in Server::BROKERS {
             cluster.start_broker(server).await;
@@ -63,39 +64,21 @@ impl Cluster {
         cluster
     }
 
-    async fn start_name_server(&mut self, server: Server) {
-        let running = name_server(&Keys::name_server(&self.folder.join(server.name())));
-        let proxy = Proxy::start(([127, 0, 0, 1], 0).into(), running.local_addr()).await;
-        self.proxies.insert(server, proxy);
-        self.name_servers.push(running);
-    }
-
     async fn start_broker(&mut self, server: Server) {
         // Routes name the broker's own port, so the proxy has that port at another loopback address.
-        let outer = SocketAddr::from(([127, 0, 0, 2], ports::for_broker()));
-        let keys = Keys::broker(&self.folder.join(server.name()))
-            .set("brokerName", server.name())
-            .set("brokerIP1", outer.ip())
-            .set("brokerIP2", outer.ip())
-            .set("listenPort", outer.port())
-            .set("namesrvAddr", self.direct_name_servers().join(";"))
+        let keys = self
+            .local
+            .broker_keys(&server.name(), "127.0.0.2")
             .set("messageDelayLevel", "1s")
             .set("messageIndexEnable", false)
             .set("mappedFileSizeConsumeQueue", 20_000)
             // With a queue's first message in memory, `StartFrom::End` would start at the beginning.
             .set("accessMessageInMemoryMaxRatio", 0)
             .set("coldDataFlowControlEnable", false);
-        let broker = LocalBroker::start(keys).await;
+        let broker = self.local.start_broker(&server.name(), keys).await;
+        let outer = broker.running().advertised().parse().unwrap();
         self.proxies
             .insert(server, Proxy::start(outer, broker.addr()).await);
-        self.brokers.push(broker);
-    }
-
-    fn direct_name_servers(&self) -> Vec<String> {
-        self.name_servers
-            .iter()
-            .map(|running| running.local_addr().to_string())
-            .collect()
     }
 
     /// Returns when both name servers know the topic on both brokers.
@@ -106,16 +89,16 @@ impl Cluster {
             ..TopicConfig::new(topic)
         };
         let client = self.client().await;
-        for broker in &self.brokers {
+        for broker in self.local.brokers() {
             let addr = broker.addr().to_string();
             let create = async || client.admin().create_topic(&addr, &config).await.ok();
             WAIT.until_async("the topic is created", create).await;
         }
-        for addr in self.direct_name_servers() {
+        for addr in self.local.name_servers() {
             client.set_name_servers(&addr);
             WAIT.until_async("the route has both brokers", async || {
                 let route = client.route(topic).await;
-                route.is_ok_and(|route| route.each_broker().count() == self.brokers.len())
+                route.is_ok_and(|route| route.each_broker().count() == Server::BROKERS.len())
             })
             .await;
         }
@@ -144,8 +127,8 @@ impl Cluster {
 
     pub(super) async fn stop(mut self) {
         self.proxies.clear();
-        for broker in &mut self.brokers {
-            broker.stop().await;
+        for server in Server::BROKERS {
+            self.local.stop_broker(&server.name()).await;
         }
     }
 }

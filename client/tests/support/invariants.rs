@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minimq_client::{Delivery, Message, MessageQueue, Producer, PushConsumer};
+use minimq_testkit::Ledger;
 use parking_lot::Mutex;
 
 use super::WAIT;
@@ -15,12 +16,10 @@ pub struct Invariants(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     sent: u64,
-    acknowledged: BTreeSet<String>,
-    delivered: BTreeMap<String, usize>,
+    ledger: Ledger<String>,
     running: BTreeSet<MessageQueue>,
     /// The last offset that the ordered handler has finished, by queue.
     finished: BTreeMap<MessageQueue, i64>,
-    violations: Vec<String>,
 }
 
 impl Invariants {
@@ -33,7 +32,7 @@ impl Invariants {
         };
         let sent = producer.send(Message::new(topic, body.clone())).await;
         if sent.is_ok() {
-            self.0.lock().acknowledged.insert(body);
+            self.0.lock().ledger.acknowledge(body);
         }
         sent.is_ok()
     }
@@ -41,7 +40,7 @@ impl Invariants {
     /// Records a delivery.
     pub fn deliver(&self, delivery: &Delivery) {
         let body = String::from_utf8_lossy(delivery.body()).into_owned();
-        *self.0.lock().delivered.entry(body).or_default() += 1;
+        self.0.lock().ledger.deliver(body);
     }
 
     /// Records the start of an ordered handler.
@@ -49,7 +48,7 @@ impl Invariants {
         let mut state = self.0.lock();
         if !state.running.insert(delivery.queue().clone()) {
             let violation = format!("two handlers at a time: {delivery:?}");
-            state.violations.push(violation);
+            state.ledger.fault(violation);
         }
     }
 
@@ -63,32 +62,23 @@ impl Invariants {
         // An earlier offset is a redelivery. A later one than the next means that a message was skipped.
         if last.is_some_and(|last| offset > last + 1) {
             let violation = format!("after {last:?} came {delivery:?}");
-            state.violations.push(violation);
+            state.ledger.fault(violation);
         }
     }
 
     pub fn acknowledged(&self) -> usize {
-        self.0.lock().acknowledged.len()
+        self.0.lock().ledger.acknowledged().len()
     }
 
     pub fn delivered(&self) -> usize {
-        self.0.lock().delivered.len()
+        self.0.lock().ledger.delivered().len()
     }
 
     /// Waits until every acknowledged message is delivered, and fails if a check was violated before.
     pub async fn hold(&self) {
-        let missing = || {
-            let state = self.0.lock();
-            let mut missing = state.acknowledged.iter();
-            missing
-                .find(|body| !state.delivered.contains_key(*body))
-                .cloned()
-        };
-        WAIT.until_async("all acknowledged messages are delivered", async || {
-            missing().is_none()
-        })
-        .await;
-        assert_eq!(self.0.lock().violations, Vec::<String>::new());
+        WAIT.attempt_async(async || self.0.lock().ledger.is_complete())
+            .await;
+        self.0.lock().ledger.check();
     }
 }
 

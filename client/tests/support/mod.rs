@@ -16,20 +16,15 @@ use std::time::Duration;
 use minimq_client::{Client, ClientBuilder};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_common::temporary::TemporaryFolder;
 use minimq_filtersrv::{FilterServer, FiltersrvConfig};
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Keys, LocalBroker, name_server, ports};
+use minimq_testkit::{Keys, LocalBroker, LocalCluster, ports};
 use parking_lot::Mutex;
 
 pub struct Cluster {
-    pub name_server: minimq_namesrv::Running,
-    broker: Option<LocalBroker>,
+    local: LocalCluster,
     port: u16,
-    second: Option<LocalBroker>,
     second_port: u16,
-    name_server_port: u16,
-    dir: TemporaryFolder,
     /// Additional broker settings.
     settings: Vec<String>,
     /// The broker's address in routes.
@@ -38,10 +33,6 @@ pub struct Cluster {
 
 /// Clients reach a broker behind a proxy at this address.
 const BEHIND: &str = "127.0.0.2";
-
-fn start_name_server(dir: &std::path::Path, port: u16) -> minimq_namesrv::Running {
-    name_server(&Keys::name_server(dir).set("listenPort", port))
-}
 
 impl Cluster {
     pub async fn start() -> Self {
@@ -62,16 +53,10 @@ impl Cluster {
     }
 
     async fn start_known_by(host: &'static str, settings: &[(&str, &str)]) -> Self {
-        let dir = TemporaryFolder::new().unwrap();
-        let name_server = start_name_server(dir.path(), ports::free(1));
         let mut cluster = Self {
-            name_server_port: name_server.local_addr().port(),
-            name_server,
-            broker: None,
+            local: LocalCluster::start(1),
             port: ports::for_broker(),
-            second: None,
             second_port: ports::for_broker(),
-            dir,
             settings: settings
                 .iter()
                 .map(|(key, value)| format!("{key}={value}"))
@@ -83,17 +68,16 @@ impl Cluster {
     }
 
     pub async fn stop_name_server(&mut self) {
-        self.name_server.stop(Duration::ZERO).await;
+        self.local.stop_name_server(0).await;
     }
 
     /// Starts the name server again at the same port. It has no registrations then.
     pub async fn start_name_server(&mut self) {
-        self.name_server = start_name_server(self.dir.path(), self.name_server_port);
+        self.local.start_name_server(0);
     }
 
     pub async fn start_broker(&mut self) {
-        let running = self.run_broker("broker-a", self.port).await;
-        self.broker = Some(running);
+        self.run_broker("broker-a", self.port).await;
     }
 
     /// Ends the broker and starts it on the same store at another port.
@@ -105,8 +89,7 @@ impl Cluster {
 
     /// Starts a second broker.
     pub async fn start_second_broker(&mut self) {
-        let running = self.run_broker("broker-b", self.second_port).await;
-        self.second = Some(running);
+        self.run_broker("broker-b", self.second_port).await;
     }
 
     /// Starts the second broker of a cluster behind a proxy, and returns its own proxy.
@@ -126,46 +109,33 @@ impl Cluster {
     }
 
     pub async fn stop_second_broker(&mut self) {
-        if let Some(mut broker) = self.second.take() {
-            broker.stop().await;
-        }
+        self.local.stop_broker("broker-b").await;
     }
 
     /// Starts a slave of the first broker.
     pub async fn start_slave(&self) -> LocalBroker {
-        let role = ["brokerRole=SLAVE", "brokerId=1"];
-        self.run_broker_in("slave", "broker-a", 0, &role).await
+        let role = ["brokerName=broker-a", "brokerRole=SLAVE", "brokerId=1"];
+        LocalBroker::start(self.keys("slave", 0).with(role)).await
     }
 
-    async fn run_broker(&self, name: &str, port: u16) -> LocalBroker {
-        self.run_broker_in(name, name, port, &[]).await
+    async fn run_broker(&mut self, name: &str, port: u16) {
+        self.local.start_broker(name, self.keys(name, port)).await;
     }
 
-    async fn run_broker_in(
-        &self,
-        folder: &str,
-        name: &str,
-        port: u16,
-        role: &[&str],
-    ) -> LocalBroker {
-        let keys = Keys::broker(&self.dir.path().join(folder))
-            .set("brokerIP1", self.host)
-            .set("brokerIP2", self.host)
+    fn keys(&self, name: &str, port: u16) -> Keys {
+        self.local
+            .broker_keys(name, self.host)
             .set("listenPort", port)
-            .set("namesrvAddr", self.name_server_addr())
-            .set("brokerName", name)
             .with([
                 "registerNameServerPeriod=10000",
                 "mappedFileSizeCommitLog=16777216",
                 "mappedFileSizeConsumeQueue=600000",
-            ]);
-        LocalBroker::start(keys.with(&self.settings).with(role)).await
+            ])
+            .with(&self.settings)
     }
 
     pub async fn stop_broker(&mut self) {
-        if let Some(mut broker) = self.broker.take() {
-            broker.stop().await;
-        }
+        self.local.stop_broker("broker-a").await;
     }
 
     pub fn broker_addr(&self) -> String {
@@ -173,18 +143,18 @@ impl Cluster {
     }
 
     pub fn name_server_addr(&self) -> String {
-        self.name_server.local_addr().to_string()
+        self.local.name_servers().join(";")
     }
 
     /// The cluster's temporary folder.
     pub fn folder(&self) -> &std::path::Path {
-        self.dir.path()
+        self.local.folder()
     }
 
     pub fn client_builder(&self) -> ClientBuilder {
         Client::builder()
             .name_servers(self.name_server_addr())
-            .offset_dir(self.dir.path().join("offsets"))
+            .offset_dir(self.local.folder().join("offsets"))
     }
 
     pub async fn client(&self) -> Client {
@@ -238,8 +208,7 @@ impl Cluster {
             write_queue_nums: queues,
             ..minimq_protocol::body::TopicConfig::new(topic)
         };
-        let mut brokers = vec![self.broker_addr()];
-        brokers.extend(self.second.as_ref().map(|second| second.addr().to_string()));
+        let brokers = Vec::from_iter(self.local.brokers().map(|broker| broker.addr().to_string()));
         WAIT.until_async("the topic is created", async || {
             for broker in &brokers {
                 if admin.create_topic(broker, &config).await.is_err() {

@@ -5,7 +5,7 @@ use minimq_testkit::Program;
 use tokio::sync::watch;
 
 use super::{AT_ONCE, WAIT};
-use crate::catalog::fixture::Setup;
+use crate::processes::Setup;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_member_finds_the_new_queues_first_and_finishes_the_old_ones() {

@@ -6,7 +6,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::{Command, OffsetId};
 
 use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, WAIT};
-use crate::catalog::fixture::{Setup, TestCluster};
+use crate::processes::{Setup, TestCluster};
 
 fn log_offset(stored: &Command) -> String {
     stored

@@ -3,8 +3,8 @@
 use tempfile::TempDir;
 
 use super::{AT_ONCE, INCOMPLETE, REFUSED, WAIT};
-use crate::catalog::fixture::{Setup, TestCluster};
 use crate::mqadmin::filters::modulo;
+use crate::processes::{Setup, TestCluster};
 
 fn add_set_with_archive(cluster: &mut TestCluster, set: &str, archive: &TempDir) {
     let broker = cluster.define_broker(set, 0);

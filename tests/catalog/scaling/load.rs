@@ -9,10 +9,11 @@ use minimq_client::{Client, Filter, Message, OrderedOutcome, SendStatus};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Resize, TopicEntry};
 use minimq_protocol::internal::catalog::map::Read;
+use minimq_testkit::Ledger;
 use minimq_testkit::Program;
 
 use super::{AT_ONCE, INCOMPLETE, WAIT};
-use crate::catalog::fixture::{Setup, TestCluster};
+use crate::processes::{Setup, TestCluster};
 
 const TOPIC: &str = "Orders";
 const KEYS: usize = 12;
@@ -26,7 +27,7 @@ struct Load {
     refused: AtomicUsize,
     /// The consumer does not finish its messages.
     is_held: AtomicBool,
-    consumed: Mutex<Vec<usize>>,
+    ledger: Mutex<Ledger<usize>>,
 }
 
 impl Load {
@@ -43,8 +44,12 @@ impl Load {
                 while load.is_held.load(SeqCst) {
                     tokio::time::sleep(PAUSE).await;
                 }
-                let number = String::from_utf8_lossy(message.body()).parse().unwrap();
-                load.consumed.lock().unwrap().push(number);
+                let number: usize = String::from_utf8_lossy(message.body()).parse().unwrap();
+                load.ledger.lock().unwrap().deliver_in_order(
+                    number,
+                    number % KEYS,
+                    (number / KEYS) as i64,
+                );
                 OrderedOutcome::Done
             }
         });
@@ -82,15 +87,10 @@ impl Load {
     fn check(&self) {
         self.is_held.store(false, SeqCst);
         let sent = wait_for_round(&self.sent);
-        WAIT.until("all messages are consumed", || {
-            let mut next = Vec::from_iter(0..KEYS);
-            for number in self.consumed.lock().unwrap().iter() {
-                let expected = &mut next[number % KEYS];
-                assert!(number <= expected, "{number} came before {expected}");
-                *expected = (*expected).max(number + KEYS);
-            }
-            next.iter().all(|number| *number >= sent)
-        });
+        let ledger = || self.ledger.lock().unwrap();
+        (0..sent).for_each(|number| ledger().acknowledge(number));
+        WAIT.attempt(|| ledger().is_complete());
+        ledger().check();
     }
 }
 

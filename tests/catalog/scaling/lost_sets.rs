@@ -1,7 +1,7 @@
 //! Sets that never return.
 
 use super::{AT_ONCE, REFUSED, UNREACHED, USAGE};
-use crate::catalog::fixture::Setup;
+use crate::processes::Setup;
 
 #[test]
 fn two_sets_that_are_lost_during_a_pause_can_be_retired() {

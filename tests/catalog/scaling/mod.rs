@@ -5,7 +5,9 @@ mod drain;
 mod fitness;
 mod load;
 mod lost_sets;
+mod order;
 mod resize;
+mod risks;
 
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
@@ -13,8 +15,8 @@ use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::{Command, name};
 use minimq_testkit::Program;
 
-use super::fixture::TestCluster;
 use crate::mqadmin::support::WAIT;
+use crate::processes::TestCluster;
 
 const AT_ONCE: &str = "--route-wait 0s";
 

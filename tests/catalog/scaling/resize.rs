@@ -3,8 +3,8 @@
 use minimq_protocol::code::request;
 use minimq_testkit::Program;
 
-use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, WAIT, request_with};
-use crate::catalog::fixture::Setup;
+use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, request_with};
+use crate::processes::Setup;
 
 #[test]
 fn old_queues_stay_readable_until_nothing_is_left_in_them() {
@@ -64,6 +64,12 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
     cluster.ok("topic create Jobs --queues 8 --set message.type=PRIORITY");
     let warning = cluster.run("topic resize Jobs --queues 4 --dry-run").err;
     assert!(warning.contains("4 priorities instead of 8"), "{warning}");
+    assert!(
+        cluster
+            .run("topic resize Jobs --queues 9")
+            .err
+            .contains("broadcasting group that is stopped")
+    );
     cluster.ok("topic create Locked");
     assert!(!pauses("Logs") && !pauses("Locked"));
     cluster.ok("updateSubGroup -c DefaultCluster -g billing -o true");
@@ -126,33 +132,6 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
     cluster.stores("b", "Orders", 0, &[]);
 }
 
-#[test]
-fn a_topic_stays_ordered_if_the_name_servers_lose_their_files() {
-    let mut cluster = Setup::sets("a").start();
-    cluster.ok("topic create Orders --queues 2 --set order=true");
-    // A broker learns which topics are ordered when it registers.
-    cluster.stop("a");
-    cluster.start("a");
-    WAIT.until("the broker knows the order", || {
-        let topic = cluster.call(
-            "a",
-            request_with(request::GET_TOPIC_CONFIG, &[("topic", "Orders")]),
-        );
-        String::from_utf8_lossy(&topic.body).contains(r#""order":true"#)
-    });
-    cluster.kill("n0");
-    cluster.wipe("n0");
-    cluster.start("n0");
-    cluster.wait_for_registration("a");
-
-    let warning = cluster.run("cluster init").err;
-    assert!(
-        warning.contains("order configuration of Orders"),
-        "{warning}"
-    );
-    assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-a:2");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resize_that_gives_up_lets_sends_go_on() {
     let cluster = Setup::sets("a").start();
@@ -161,6 +140,8 @@ async fn a_resize_that_gives_up_lets_sends_go_on() {
     let builder = cluster.client().await.pull_consumer("billing");
     let _never_polled = builder.subscribe("Orders", "*").start().await.unwrap();
     let resize = "topic resize Orders --queues 2 --ordered --route-wait 0s --wait 5s";
+    cluster.waits_for(&format!("{resize} --max-lag 0"), "a smaller lag");
+    cluster.stores("a", "Orders", 0, &[]);
     cluster.fails_with(resize, REFUSED, "The resize is undone");
     cluster.has_queues("Orders", "a:1/1");
     cluster.stores("a", "Orders", 0, &[]);

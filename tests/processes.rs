@@ -221,6 +221,7 @@ impl TestCluster {
             );
         }
         let keys = Keys::broker(&self.folder(&name))
+            .with_metrics()
             .with(["maxHashSlotNum=5000", "maxIndexNum=40000"])
             .set("brokerName", format!("broker-{set}"))
             .set("brokerId", id)
@@ -339,6 +340,11 @@ impl TestCluster {
 impl TestCluster {
     pub(crate) fn addr(&self, name: &str) -> &str {
         &self.servers[name].addr
+    }
+
+    /// The addresses of those that run.
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = &str> {
+        self.running(Role::Broker).map(|name| self.addr(name))
     }
 
     /// As clients take them.

@@ -1,0 +1,79 @@
+//! The order configuration in a topic's entry.
+
+use minimq_protocol::body::TopicRouteData;
+use minimq_protocol::code::request;
+use minimq_protocol::header::WITH_ABSENT_SETS;
+
+use super::{INCOMPLETE, WAIT, request_with};
+use crate::processes::Setup;
+
+/// Not sorted, so that it cannot be rebuilt from the queues.
+const ORDER: &str = "broker-b:2;broker-a:2";
+
+#[test]
+fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers() {
+    let mut cluster = Setup::sets("ab")
+        .three_name_servers()
+        .start_without_catalog();
+    cluster.ok("topic create Orders --queues 2");
+    cluster.ok(&format!(
+        "updateOrderConf -t Orders -m put -v {ORDER} -n {}",
+        cluster.addr("n1")
+    ));
+    cluster.ok("cluster init");
+    WAIT.until("another name server has it", || {
+        cluster.order_config_at("n2", "Orders") == ORDER
+    });
+    cluster.fails_with(
+        "updateOrderConf -t Orders -m put -v broker-a:2;broker-b:2",
+        INCOMPLETE,
+        "move keys",
+    );
+    cluster.settle();
+
+    cluster.kill("n2");
+    cluster.wipe("n2");
+    cluster.start("n2");
+    let route = format!("topicRoute -t Orders -n {}", cluster.addr("n2"));
+    cluster.wait_for_registration("a");
+    WAIT.until("a name server without the catalog gives no route", || {
+        cluster.run(&route).status != 0
+    });
+
+    let name_servers = ["n0", "n1", "n2"];
+    for name in name_servers {
+        cluster.kill(name);
+        cluster.wipe(name);
+    }
+    for name in name_servers {
+        cluster.start(name);
+    }
+    for broker in ["a", "b"] {
+        cluster.wait_for_registration(broker);
+    }
+    cluster.ok("cluster init");
+    WAIT.until("the rebuilt catalog has it", || {
+        cluster.order_config_at("n0", "Orders") == ORDER
+    });
+    cluster.ok("topic alter Orders --set order=false");
+    assert_eq!(cluster.order_config_at("n1", "Orders"), "");
+}
+
+#[test]
+fn a_proxy_learns_the_ordered_queues_of_a_set_that_is_down() {
+    let mut cluster = Setup::sets("ab").start();
+    cluster.ok("topic create Orders --queues 2 --set order=true");
+    cluster.ok("topic create Logs --queues 2");
+    cluster.stop("b");
+    let sets = |topic| {
+        let request = request_with(
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", topic), (WITH_ABSENT_SETS, "true")],
+        );
+        TopicRouteData::from_json(&cluster.call("n0", request).body)
+            .unwrap()
+            .queue_datas
+            .len()
+    };
+    assert_eq!([sets("Orders"), sets("Logs")], [2, 1]);
+}
