@@ -116,7 +116,8 @@ mod tests {
             for rest in text.split(concat!("`", "mqadmin ")).skip(1) {
                 let advice = rest.split(['`', '\n', '|']).next().unwrap();
                 count += 1;
-                if !is_known(advice) {
+                // One page shows what a typing mistake leads to.
+                if !is_known(advice) && advice != "updateTopik" {
                     unknown.push(format!("{}: {advice}", path.display()));
                 }
             }

@@ -191,7 +191,11 @@ fn sets_that_serve_without_a_change_are_named() {
     cluster.ok("consume Shrunk -g reader --max 1");
     cluster.ok("sendMessage -t Shrunk -p unread -b broker-b -i 1");
     assert_says(
-        &cluster.fails("topic alter Shrunk --queues 1", 4),
+        &cluster.fails("topic alter Shrunk --queues 1", 3),
+        &["reader"],
+    );
+    assert_says(
+        &cluster.fails("updateTopic -c DefaultCluster -t Shrunk -r 1 -w 1", 4),
         &["reader"],
     );
     assert_eq!(queues(&cluster, "Shrunk"), "broker-a:1 broker-b:2");

@@ -157,9 +157,7 @@ fn an_import_brings_back_what_an_export_wrote_in_whatever_encoding_it_was_saved(
     .unwrap();
     let run = new.line(&import);
     assert!(
-        run.status == 4
-            && run.err.contains("topic a b")
-            && run.err.contains("topic Orders: it has 3 queues"),
+        run.status == 4 && run.err.contains("topic a b") && run.err.contains("only 1 of 3 queues"),
         "{run:?}"
     );
     assert!(export(&new, "new")["topicConfigTable"]["Kept"].is_object());

@@ -67,7 +67,7 @@ fn an_import_does_not_shorten_the_time_that_a_topic_has_from_its_broker() {
         file.path().display()
     ));
     assert!(
-        run.status == 4 && run.err.contains("for 72 hours"),
+        run.status == 4 && run.err.contains("kept for 3 days"),
         "{run:?}"
     );
 }

@@ -153,7 +153,7 @@ fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
         ),
         ("  T:\n    perm: 6\n    qeues: 2", "unknown field `qeues`"),
         ("  T:\n    queues:", "value is missing"),
-        ("  T:\n    queues: -1", "from 0 to"),
+        ("  T:\n    queues: -1", "0 to 16384 queues"),
         ("  T:\n\tqueues: 1", "a tab"),
         ("  T:\n    sets: [broker-z]", "of broker-a"),
         ("  T:\n    attributes:\n      dedup.window: 0", "from 1 to"),

@@ -198,7 +198,11 @@ fn queues_that_no_group_has_read_are_kept() {
     lab.stored("NeverRead", 1);
     let error = lab.fails("updateTopic -b broker-a -t NeverRead -r 2 -w 2", 3);
     assert!(error.contains("queue 2 of NeverRead"), "{error}");
-    lab.ok("updateTopic -b broker-a -t NeverRead -r 3 -w 3");
+    let run = lab.line("updateTopic -b broker-a -t NeverRead -r 3 -w 3");
+    assert!(
+        run.status == 0 && run.err.contains("3 of 4 queues"),
+        "{run:?}"
+    );
 }
 
 #[test]

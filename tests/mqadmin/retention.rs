@@ -339,7 +339,7 @@ fn neither_an_import_nor_a_habit_from_kafka_shortens_the_time() {
         "importMetadata {folder}/metadata.json -c DefaultCluster"
     ));
     assert!(
-        run.status == 4 && run.err.contains("would become 720"),
+        run.status == 4 && run.err.contains("kept for 36500 days"),
         "{run:?}"
     );
     assert!(lab.fails(&format!("{update}=-1"), 1).contains("for ever"));

@@ -19,7 +19,7 @@ use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::batching::Batching;
-use super::fast_path::{FastSend, PROPERTIES, UniqueKey};
+use super::fast_path::{FastSend, PROPERTIES};
 use super::open_batches::{
     Batch, BatchReceipt, Batcher, FullBatch, OpenBatches, Outcome, SPARE, Topic,
 };
@@ -27,6 +27,7 @@ use super::outgoing::{Outgoing, Target};
 use super::receipt::SendReceipt;
 use super::send::acquire;
 use super::shared::Shared;
+use super::unique_key::UniqueKey;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;

@@ -27,6 +27,7 @@ use super::quota::is_over_quota;
 use super::receipt::{SendReceipt, SendStatus};
 use super::send::Attempts;
 use super::shared::Shared;
+use super::unique_key::UniqueKey;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -139,25 +140,6 @@ struct Attempt<'p> {
     /// Index of its destination.
     at: usize,
     permit: SemaphorePermit<'p>,
-}
-
-/// The unique key of a message.
-pub(super) struct UniqueKey {
-    text: [u8; MAX_ID_LEN],
-    len: usize,
-}
-
-impl UniqueKey {
-    pub(super) fn new(shared: &Shared, now: i64) -> Self {
-        let mut text = [0; MAX_ID_LEN];
-        let len = shared.core.unique_keys.write(now, &mut text).len();
-        Self { text, len }
-    }
-
-    pub(super) fn as_str(&self) -> &str {
-        let text = self.text.get(..self.len).unwrap_or_default();
-        std::str::from_utf8(text).unwrap_or_default()
-    }
 }
 
 impl<'p> FastSend<'p> {

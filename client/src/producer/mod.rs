@@ -28,6 +28,7 @@ mod settings;
 mod shared;
 mod transaction;
 mod transaction_state;
+mod unique_key;
 
 pub use batch::split_batch;
 pub use batching::Batching;

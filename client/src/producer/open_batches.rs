@@ -11,8 +11,8 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::batching::Batching;
-use super::fast_path::UniqueKey;
 use super::receipt::SendReceipt;
+use super::unique_key::UniqueKey;
 use crate::error::Result;
 use crate::message::Message;
 

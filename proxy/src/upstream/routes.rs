@@ -65,7 +65,9 @@ impl Route {
             };
             Broker {
                 name: queues.broker_name.clone(),
+                // A set that is down has no addresses.
                 cluster: addresses
+                    .or(data.broker_datas.first())
                     .and_then(|one| one.cluster.clone())
                     .unwrap_or_default(),
                 master: addresses
