@@ -175,7 +175,7 @@ impl Batcher {
     fn encode(&self, shared: &Arc<Shared>, message: Message) -> Result<Place> {
         // Checked here, so that a wrong message does not make its batch fail.
         message.check_content(shared.settings.max_message_size)?;
-        let key = UniqueKey::new(shared, now_ms());
+        let key = UniqueKey::new(&shared.core, now_ms());
         PROPERTIES.with_borrow_mut(|properties| {
             properties.clear();
             message.put_properties(properties, key.as_str())?;

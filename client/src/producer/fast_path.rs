@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{SendMessageFilled, SendMessageRequest, SendMessageTemplate};
-use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_remoting::{CallError, PendingCall};
@@ -195,7 +194,7 @@ impl<'p> FastSend<'p> {
             return Ok(slow(shared, message));
         }
         let born = now_ms();
-        let key = UniqueKey::new(shared, born);
+        let key = UniqueKey::new(&shared.core, born);
         let left = (begun + shared.settings.timeout).saturating_duration_since(now);
         let most = destinations.attempt_limit;
         let call = PROPERTIES.with_borrow_mut(|properties| {

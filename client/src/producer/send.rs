@@ -28,9 +28,9 @@ use crate::route::Route;
 
 /// First pause between attempts that reached no broker. It doubles up to [`MAX_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
-const MAX_ROUTE_AGE: Duration = Duration::from_millis(500);
+const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 
 /// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
 /// 2 ms early.
@@ -340,12 +340,18 @@ impl Shared {
             Some(queue) => queue,
             None => self.queue(&route, &outgoing.topic, target, last)?,
         };
+        // The master may have been replaced while the previous send waited for it.
+        let is_hung = self.hung.contains(&queue.broker_name);
+        if is_hung {
+            self.refresh_route(&outgoing.topic, attempts.left() / 3)
+                .await;
+        }
         let addr = match route
             .broker(&queue.broker_name)
             .and_then(|addrs| addrs.get(&0))
         {
-            Some(addr) => addr.clone(),
-            None => {
+            Some(addr) if !is_hung => addr.clone(),
+            _ => {
                 let master = self.core.master(&outgoing.topic, &queue.broker_name);
                 self.core.look_up_until(attempts.deadline, master).await?
             }
