@@ -280,7 +280,11 @@ impl Admin {
         let timeout = self.timeout * 2 + wanted.hold.min(FOREVER);
         let answer = loop {
             let request = Command::request_with(request::PULL_MESSAGE, &header_sent);
-            let answer = self.core.remoting.call(&addr, request, timeout).await?;
+            let answer = self.core.remoting.call(&addr, request, timeout).await;
+            if answer.is_err() {
+                self.core.doubt_route(&queue.topic).await;
+            }
+            let answer = answer?;
             // The broker has held the pull in vain. The caller would conclude that there are no messages.
             if RefusalKind::of(&answer) != Some(RefusalKind::Quota) {
                 break answer;

@@ -21,6 +21,9 @@ use crate::text;
 use crate::values::{WrongValue, choice, integer, refuse_without, seconds};
 
 const DEFAULT_IDLE: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(200);
+/// For how long the last commit is repeated.
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consume",
@@ -253,8 +256,14 @@ async fn copy_until_idle(
     idle: Duration,
 ) -> Result<(), Failure> {
     let mut last = Instant::now();
-    while !output.is_full() && last.elapsed() < idle {
-        for message in consumer.poll(Duration::from_millis(200)).await? {
+    let mut failing_since = None;
+    loop {
+        let polled = if output.is_full() {
+            Vec::new()
+        } else {
+            consumer.poll(POLL).await?
+        };
+        for message in polled {
             if selection.keeps(&message) {
                 output.write(&message)?;
             }
@@ -265,7 +274,18 @@ async fn copy_until_idle(
             file.flush()
                 .map_err(|error| Failure::io("cannot write the messages", error))?;
         }
-        consumer.commit().await?;
+        let is_done = output.is_full() || last.elapsed() >= idle;
+        match consumer.commit().await {
+            Ok(()) if failing_since.take().is_some() => last = Instant::now(),
+            Ok(()) if is_done => return Ok(()),
+            Ok(()) => {}
+            Err(error) => {
+                let since = *failing_since.get_or_insert_with(Instant::now);
+                if !error.is_retryable() || is_done && since.elapsed() > FAILOVER_TIME {
+                    return Err(error.into());
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
     }
-    Ok(())
 }

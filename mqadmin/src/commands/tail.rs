@@ -51,6 +51,11 @@ struct TailArgs {
     max: Option<u64>,
 }
 
+/// Such as a syntax error in the expression. A broker that changes its role or stops names that kind of refusal.
+fn is_final(error: &Error) -> bool {
+    error.code().is_some() && error.refusal_kind().is_none()
+}
+
 async fn pull(
     cx: &Context,
     queue: MessageQueue,
@@ -78,7 +83,7 @@ async fn pull(
             (queue, next, pulled.messages, None)
         }
         Err(error) => {
-            if error.code().is_none() {
+            if !is_final(&error) {
                 tokio::time::sleep(PAUSE).await;
             }
             (queue, offset, Vec::new(), Some(error))
@@ -127,9 +132,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     }
     while let Some((queue, next, messages, failed)) = pulls.next().await {
         match failed {
-            // Trying again does not help if the broker refuses the request, for example because of a syntax error in
-            // the expression.
-            Some(error @ Error::Refused { .. }) => return Err(error.into()),
+            Some(error) if is_final(&error) => return Err(error.into()),
             Some(error) => {
                 let text = error.to_string();
                 if failing.insert(queue.clone(), text.clone()).is_none() {
