@@ -29,6 +29,18 @@ impl Stream {
 /// What carries a connection: a socket, or a pipe within the process.
 pub(crate) type SocketOrPipe = Either<Stream, DuplexStream>;
 
+/// Chooses whether the system ends the connection with a reset when the socket is closed.
+pub(crate) fn set_reset_on_close(stream: &SocketOrPipe, resets: bool) {
+    let socket = match stream {
+        Either::Left(Stream::Plain(socket)) => socket,
+        #[cfg(feature = "tls")]
+        Either::Left(Stream::Tls(tls)) => tls.get_ref().0,
+        Either::Right(_) => return,
+    };
+    // It fails only if the connection has ended already.
+    let _ = socket2::SockRef::from(socket).set_linger(resets.then_some(std::time::Duration::ZERO));
+}
+
 pub(crate) fn uses_tls(stream: &SocketOrPipe) -> bool {
     matches!(stream, Either::Left(socket) if socket.is_tls())
 }

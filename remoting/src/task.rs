@@ -27,6 +27,7 @@ use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
 use crate::latencies::Tally;
 use crate::reader::{NoRoom, Reader};
 use crate::service::Service;
+use crate::stream::set_reset_on_close;
 use crate::stream::{SocketOrPipe, uses_tls};
 
 /// After reading this many bytes without a pause, the task lets others on its thread run.
@@ -107,6 +108,8 @@ impl<S: Service> Task<S> {
     )]
     pub(crate) fn run(mut self) -> impl Future<Output = ()> {
         async move {
+            // In case this process crashes: only a reset makes the Java client of 4.9 give up its pulls before their timeout of 30 s.
+            set_reset_on_close(&self.io.stream, !self.connection.is_client());
             let mut session = self.service.open(&self.connection);
             // If the service panics, only this connection ends, and the service still learns of it.
             let serving = AssertUnwindSafe(self.serve(&mut session)).catch_unwind();
@@ -114,6 +117,7 @@ impl<S: Service> Task<S> {
                 .await
                 .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
             let connection = self.connection;
+            set_reset_on_close(&self.io.stream, false);
             self.io.farewell(&connection).await;
             let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
             if is_drained && !connection.is_client() {
