@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerTurns, Peers, Timings, account_of};
+use crate::base::{Identity, PeerTurns, Peers, SHORT_LEASE, Timings, account_of};
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::{BrokerConfig, WhenAlone};
@@ -103,12 +103,12 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         started_ms,
     ));
 
-    let slaves = Arc::new(Slaves::new(
-        &store,
-        &keys,
-        WhenAlone::of(&config),
-        timings.lease,
-    ));
+    let lease = if role_files.fails_over_quickly(&keys) {
+        SHORT_LEASE
+    } else {
+        timings.lease
+    };
+    let slaves = Arc::new(Slaves::new(&store, &keys, WhenAlone::of(&config), lease));
     let log = Arc::new(Log::new(
         config.clone(),
         clock.clone(),

@@ -237,7 +237,7 @@ impl Running {
     pub async fn stop(self) -> Result<(), StoreError> {
         let broker = self.broker;
         if !broker.start_again.is_cancelled() {
-            broker.forwarding.until_unused().await;
+            broker.replication.release_clients().await;
         }
         broker.replication.leave_master().await;
         broker.stopping.cancel();

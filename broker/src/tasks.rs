@@ -187,10 +187,11 @@ async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides = broker.store.hides_messages();
     loop {
         let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
+        let period = Duration::from_millis((max_lag / 8).min(500));
         tokio::select! {
             biased;
             () = broker.slaves.ended.cancelled() => return,
-            () = tokio::time::sleep(Duration::from_millis((max_lag / 8).min(500))) => {}
+            () = tokio::time::sleep(period.min(broker.slaves.lease_left())) => {}
         }
         broker.slaves.pass(&broker.config.get());
         broker.replication.report_change_of_set();

@@ -32,7 +32,9 @@ impl Core {
             topic,
             accept_standard_json_only: Some(true),
         };
-        let request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
+        let mut request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
+        // The route then names the master itself, and no balancer.
+        request.language = minimq_protocol::Language::Rust;
         let (addr, answer) = self
             .name_servers
             .call(&self.remoting, &request, timeout)

@@ -158,6 +158,7 @@ impl NameServer {
             has_broker_users,
             consensus,
             proxies: Mutex::default(),
+            master_addresses: Default::default(),
             changing_order: Mutex::default(),
             registered: DashMap::new(),
             slow: Semaphore::new(keys.max_slow_requests),

@@ -7,6 +7,7 @@ mod kills;
 mod load;
 mod mistakes;
 mod partitions;
+mod quick_failover;
 mod receiving;
 mod tls;
 mod upgrade;

@@ -42,14 +42,14 @@ fn make_certificates(folder: &Path) -> Arc<rustls::ClientConfig> {
     Arc::new(browser.with_no_client_auth())
 }
 
-fn connect(port: u16) -> TcpStream {
+pub(super) fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     stream
 }
 
 /// What the server sends until it closes the connection.
-fn exchange(mut stream: impl Read + Write, request: &[u8]) -> Vec<u8> {
+pub(super) fn exchange(mut stream: impl Read + Write, request: &[u8]) -> Vec<u8> {
     stream.write_all(request).unwrap();
     let mut answer = Vec::new();
     if let Err(error) = stream.read_to_end(&mut answer) {
@@ -62,7 +62,7 @@ fn exchange(mut stream: impl Read + Write, request: &[u8]) -> Vec<u8> {
     answer
 }
 
-fn get(path: &str) -> Vec<u8> {
+pub(super) fn get(path: &str) -> Vec<u8> {
     format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").into_bytes()
 }
 

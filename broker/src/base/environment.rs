@@ -36,12 +36,14 @@ pub struct Timings {
     pub shortest_registration: Duration,
     /// A slave does not become master within this time after an acknowledgement.
     pub(crate) lease: Duration,
-    /// How long a request waits for the successor of a master that hands over.
+    /// How long a request waits for a master that takes messages.
     pub(crate) hold: Duration,
 }
 
-/// All members of a set must have the same lease, or two of them could be master at once. So it is no configuration key.
+/// Unless its master announces [`SHORT_LEASE`], a slave grants this one. If the master relied on a longer one, both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
+
+pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 
 /// Stock producers give up after 3 s.
 const HOLD: Duration = Duration::from_millis(2_500);

@@ -18,6 +18,7 @@ mod turns;
 pub(crate) use blocking::{block_on, in_thread, may_block};
 #[cfg(test)]
 pub(crate) use environment::LEASE;
+pub(crate) use environment::SHORT_LEASE;
 pub use environment::{Environment, Timings};
 pub(crate) use hash_map::HashMap;
 pub use identity::Identity;
@@ -25,8 +26,8 @@ pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
 pub(crate) use peers::{
-    Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, Target, TopicReader,
-    TopicReaders, account_of, client_of,
+    Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, RegistrationExtras,
+    ReportExtras, Target, TopicReader, TopicReaders, account_of, client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;

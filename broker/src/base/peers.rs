@@ -124,7 +124,7 @@ pub(crate) trait Peers: Send + Sync {
         &self,
         server: Target<'_>,
         header: &RegisterBrokerRequest<'_>,
-        master_epoch: Option<i64>,
+        extras: RegistrationExtras<'_>,
         topics: Bytes,
     ) -> Call<Registered>;
 
@@ -159,7 +159,7 @@ pub(crate) trait Peers: Send + Sync {
         &self,
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        cannot_write: bool,
+        extras: ReportExtras,
     ) -> Call<Option<ReportMemberResponse<'static>>>;
 
     /// Sends one step of a handover to the old master. Returns the end of its log.
@@ -196,4 +196,19 @@ pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
         tls: keys.client_tls(),
         ..ClientConfig::default()
     })
+}
+
+/// The optional fields of a member's report.
+#[derive(Clone, Copy)]
+pub(crate) struct ReportExtras {
+    pub(crate) cannot_write: bool,
+    /// Only with `quickFailover`.
+    pub(crate) allowed_silence_ms: Option<i64>,
+}
+
+/// The optional fields of a registration.
+#[derive(Clone, Copy)]
+pub(crate) struct RegistrationExtras<'a> {
+    pub(crate) master_epoch: Option<i64>,
+    pub(crate) master_address: Option<&'a str>,
 }

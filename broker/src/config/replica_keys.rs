@@ -25,6 +25,19 @@ minimq_common::config! {
 impl BrokerConfig {
     /// Refuses a key that asks for more copies than this broker would wait for.
     pub(crate) fn check_replica_keys(&self) -> Result<(), String> {
+        if let Some(address) = &self.store.master_address {
+            if !self.store.enable_controller_mode {
+                return Err(
+                    "masterAddress needs an elected master: set enableControllerMode=true"
+                        .to_owned(),
+                );
+            }
+            if !minimq_common::names::parse_list(address).is_ok_and(|list| list.len() == 1)
+                || address.contains([';', ','])
+            {
+                return Err(format!("masterAddress is {address:?}: give one HOST:PORT"));
+            }
+        }
         let keys = &self.replicas;
         let role = self.store.broker_role;
         let counted = if keys.may_shrink {

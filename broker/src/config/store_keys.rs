@@ -136,8 +136,14 @@ minimq_common::config! {
         /// answers sends once it is elected. A broker with the role `SLAVE` is never elected. The name servers need
         /// `enableControllerInNamesrv`.
         enable_controller_mode: bool = false, "enableControllerMode", important;
+        /// An elected `SYNC_MASTER` with `minInSyncReplicas` above 1 is replaced within about 2 s instead of 6 s. Turn it off on machines
+        /// that often stall for a second.
+        quick_failover: bool = true, "quickFailover";
+        /// `HOST:PORT` of a balancer or a floating address that always leads to the elected master. RocketMQ's clients get it in their
+        /// routes, and so need no new route after a failover.
+        master_address: Option<String> = None, "masterAddress";
         /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. The name servers consider a broker failed after
-        /// 5 s without a heartbeat.
+        /// 5 s without a heartbeat. With `quickFailover` the default is 250, and a master is replaced after six intervals.
         broker_heartbeat_interval: u64 = 1000, "brokerHeartbeatInterval", mutable, range(50..=2000);
         /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk. Use
         /// `SYNC_FLUSH` if acknowledged messages must survive a power cut.
@@ -150,7 +156,7 @@ minimq_common::config! {
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
         /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a `SYNC_MASTER` for this
         /// long. Raise the limit if short network stalls remove slaves from the in-sync set. With `enableControllerMode` and without
-        /// `brokerRole`, the default is 2000.
+        /// `brokerRole`, the default is 2000. With `quickFailover` it is 1500.
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::base::LogStream;
+use crate::base::SHORT_LEASE;
 use crate::log::journal::Gap;
 use crate::log::records::wait_for_room;
 
@@ -24,7 +25,7 @@ use super::join::JoinError;
 use super::plain::{BadBlock, Blocks, Part};
 use super::range::{CopyStart, LogMismatch, Range};
 use super::users::{ReceiveError, UserReceiver};
-use super::{CHUNK_LEN, Replication, blocking, read_log};
+use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log};
 
 /// No record is longer than this.
 const LONGEST_RECORD: usize = 20 << 20;
@@ -189,6 +190,8 @@ pub(super) struct LogCopy<'b> {
     /// Where the master's log ended when the slave connected.
     master_end: i64,
     protocol: Protocol,
+    /// What each acknowledgement grants.
+    lease: Duration,
     users: UserReceiver<'b>,
     /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
     epochs: (i64, Vec<Epoch>),
@@ -229,6 +232,10 @@ impl<'b> LogCopy<'b> {
                 .as_ref()
                 .is_some_and(|log| log.journaling_role.is_some())
                 && ha.config.get().is_slave(),
+            lease: match &log {
+                Some(log) if log.terms.has_short_lease => SHORT_LEASE,
+                _ => ha.timings.lease,
+            },
             protocol: match &log {
                 Some(_) => Protocol::Frames {
                     confirmed: 0,
@@ -296,7 +303,13 @@ impl<'b> LogCopy<'b> {
                 self.ha.master.set_trouble(None);
             }
             decoded?;
-            let end = self.safe_end().await;
+            // A slow disk must not end the lease. The next heartbeat gets the answer about the rest.
+            let timeout = if self.ha.role.is_elected() {
+                self.lease / RENEWALS_PER_LEASE
+            } else {
+                Duration::MAX
+            };
+            let end = self.ha.safe_end(timeout).await;
             // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
             // an acknowledgement for each heartbeat.
             let is_due = end > self.last_ack.0 || matches!(self.protocol, Protocol::Frames { .. });
@@ -317,21 +330,6 @@ impl<'b> LogCopy<'b> {
     fn has_grown_or_lacks_nothing(&self) -> bool {
         let end = self.ha.store.log().max_offset().get();
         end > self.start.own.end || end >= self.master_end
-    }
-
-    /// End of the slave's log; with `SYNC_FLUSH`, of the part that is on disk.
-    async fn safe_end(&self) -> i64 {
-        let store = &self.ha.store;
-        let end = self.ha.store.log().max_offset();
-        if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {
-            return end.get();
-        }
-        let (done, flushed) = oneshot::channel();
-        let waiter = move |_: FlushOutcome| _ = done.send(());
-        store.wait_flushed(end, Box::new(waiter));
-        // If the flush failed, `flushed_offset` has not moved.
-        let _ = flushed.await;
-        store.log().flushed_offset().get()
     }
 
     /// Waits for bytes, and repeats the last acknowledgement as a heartbeat while none arrive.
@@ -382,7 +380,7 @@ impl<'b> LogCopy<'b> {
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
         // The master counts its lease from the frame that is answered, so a repeat would only delay the successor of a silent one.
         if !std::mem::replace(&mut self.has_answered, true) {
-            self.ha.role.grant_lease();
+            self.ha.role.grant_lease(self.lease);
         }
         let wants_to_delete = self.ha.log.wants_to_delete().unwrap_or(0);
         self.protocol
@@ -546,5 +544,22 @@ impl<'b> LogCopy<'b> {
             );
             self.last_progress = (end, Instant::now());
         }
+    }
+}
+
+impl Replication {
+    /// End of the log; with `SYNC_FLUSH`, of the part that is on disk within `timeout`.
+    pub(super) async fn safe_end(&self, timeout: Duration) -> i64 {
+        let store = &self.store;
+        let end = self.store.log().max_offset();
+        if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {
+            return end.get();
+        }
+        let (done, flushed) = oneshot::channel();
+        let waiter = move |_: FlushOutcome| _ = done.send(());
+        store.wait_flushed(end, Box::new(waiter));
+        // If the flush failed, `flushed_offset` has not moved.
+        let _ = tokio::time::timeout(timeout, flushed).await;
+        store.log().flushed_offset().get()
     }
 }

@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::SHORT_LEASE;
 use crate::base::{LogStream, boot_time};
 use crate::log::slaves::Crowded;
 
@@ -28,7 +29,7 @@ use super::plain::{BadOffset, LogState, Offsets};
 use super::restore::Offers;
 use super::slave_access::{may_copy, withdrawn};
 use super::users::UserSender;
-use super::{CHUNK_LEN, Replication, exchange, plain, port, read_log};
+use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log};
 
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
 /// later than those of the master.
@@ -146,6 +147,11 @@ impl Replication {
             () = self.slaves.ended.cancelled() => return,
             ended = self.serve_slave(stream, peer, &offers, eviction) => ended,
         };
+        if self.role.is_quick {
+            // Sends still wait for this slave until the name servers have removed it.
+            self.slaves.leaves(peer);
+            self.report_change_of_set();
+        }
         let was_connected = self.slaves.end(peer);
         match ended {
             Err(FeedError::Tls(error)) if error.kind() == io::ErrorKind::InvalidData => {
@@ -367,6 +373,9 @@ impl Replication {
         let max_lag = Duration::from_millis(keys.store.ha_max_time_slave_not_catchup);
         match (framed, all_confirmed) {
             (false, _) => interval,
+            (true, true) if self.role.is_quick => interval
+                .min(max_lag / 4)
+                .min(SHORT_LEASE / RENEWALS_PER_LEASE),
             (true, true) => interval.min(max_lag / 4),
             (true, false) => CONFIRM_INTERVAL,
         }

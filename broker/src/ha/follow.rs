@@ -190,7 +190,14 @@ impl Follower<'_> {
     async fn run(&mut self) -> Infallible {
         loop {
             let master = self.ha.master_places().await;
-            let Err(ended) = self.follow(&master).await;
+            let mut known = self.ha.master.watch();
+            let is_elected = self.ha.role.is_elected();
+            // Also during the handshake, which a vanished master never answers.
+            let ended = tokio::select! {
+                biased;
+                Err(ended) = self.follow(&master) => ended,
+                _ = known.wait_for(|now| now.as_ref() != Some(&master)), if is_elected => CopyError::OtherMaster,
+            };
             // A connection that breaks does not show that the master is away, and a slave that is behind must not seem ready until the next one.
             if !std::mem::take(&mut self.has_connected) {
                 self.ha.master.progress.master_is_away();
@@ -318,13 +325,10 @@ impl Follower<'_> {
         self.learn_of(master, master_log.as_ref()).await?;
         let _leavable = Leavable::new(self.ha);
         let mut copy = LogCopy::new(self.ha, start, master_end, master_log);
-        let mut known = self.ha.master.watch();
-        let other_master = known.wait_for(|now| now.as_ref() != Some(master));
         let ended = tokio::select! {
             biased;
             Err(ended) = copy.run(stream) => ended,
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
-            _ = other_master, if self.ha.role.is_elected() => CopyError::OtherMaster,
         };
         if copy.is_compared() {
             self.compared = range::COMPARED;
@@ -337,6 +341,8 @@ impl Follower<'_> {
 
     /// Notes what kind of master this is. If it writes a journal, the tables come from the log from now on.
     async fn learn_of(&self, master: &Places, log: Option<&MasterLog>) -> Result<(), CopyError> {
+        let checks = log.is_some_and(|log| log.terms.checks_forwarded);
+        *self.ha.master.checking.lock() = checks.then(|| master.clients.clone());
         let role = log.and_then(|log| log.journaling_role);
         self.ha
             .master

@@ -68,17 +68,18 @@ impl Forwarding {
         self.times.lock().since
     }
 
-    /// A request was passed on.
-    pub(crate) fn note_use(&self) {
-        self.times.lock().used = Some(boot_time());
+    /// A client has used this broker so long ago.
+    pub(crate) fn note_use_before(&self, age: Duration) {
+        let used = &mut self.times.lock().used;
+        *used = boot_time().checked_sub(age).max(*used);
     }
 
     /// Returns when no client seems to depend on this broker for reaching the master.
     pub(crate) async fn until_unused(&self) {
+        let limit = boot_time() + WINDOW;
         let is_used = || {
-            self.times()
-                .and_then(|times| times.used)
-                .is_some_and(|used| boot_time() < used + QUIET)
+            let used = self.times.lock().used;
+            used.is_some_and(|used| boot_time() < limit.min(used + QUIET))
         };
         if is_used() {
             tracing::info!(

@@ -14,7 +14,7 @@
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
 //! | 1 [`Join`] | slave | 1: it needs a snapshot | 1: it wants the users | size of its log files | its name, account and signature |
-//! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER` | epochs |
+//! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER`; 4 and 8: [`MasterTerms`] | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
 //! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
@@ -100,7 +100,21 @@ pub(super) struct MasterLog {
     pub(super) epochs: Vec<Epoch>,
     /// Its `brokerRole`, if it writes a journal.
     pub(super) journaling_role: Option<BrokerRole>,
+    pub(super) terms: MasterTerms,
 }
+
+/// What a master announces to a slave that has told the size of its files. An earlier slave would take it for a role.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct MasterTerms {
+    /// It checks the client's own rights on a request that a slave passes on.
+    pub(super) checks_forwarded: bool,
+    /// It relies on an acknowledgement only for the short lease.
+    pub(super) has_short_lease: bool,
+}
+
+const ROLE_BITS: i64 = 3;
+const CHECKS_FORWARDED: i64 = 4;
+const HAS_SHORT_LEASE: i64 = 8;
 
 /// A part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,7 +243,9 @@ impl Frame {
                 let role = log
                     .journaling_role
                     .map_or(0, |role| 1 + i64::from(role == BrokerRole::SyncMaster));
-                (2, log.first, log.end, role, payload.freeze())
+                let terms = i64::from(log.terms.checks_forwarded) * CHECKS_FORWARDED
+                    + i64::from(log.terms.has_short_lease) * HAS_SHORT_LEASE;
+                (2, log.first, log.end, role + terms, payload.freeze())
             }
             Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
             Self::Data(data) => (4, data.at, data.confirmed, data.time, data.bytes.clone()),
@@ -307,7 +323,11 @@ impl Frame {
                 end: b,
                 newest_epoch: rest.try_get_i64().ok()?,
                 epochs: get_epochs(rest)?,
-                journaling_role: match c {
+                terms: MasterTerms {
+                    checks_forwarded: c & CHECKS_FORWARDED != 0,
+                    has_short_lease: c & HAS_SHORT_LEASE != 0,
+                },
+                journaling_role: match c & ROLE_BITS {
                     0 => None,
                     2 => Some(BrokerRole::SyncMaster),
                     _ => Some(BrokerRole::AsyncMaster),

@@ -182,7 +182,11 @@ impl Replication {
             )));
         }
         let log = self.store.log();
-        let master_log = self.describe_log(StoreRole::Master).await?;
+        let mut master_log = self.describe_log(StoreRole::Master).await?;
+        if join.log_file_size.is_some() {
+            master_log.terms.checks_forwarded = true;
+            master_log.terms.has_short_lease = self.role.is_quick;
+        }
         send(writing, &Frame::MasterLog(master_log)).await?;
         let Frame::StartAt(at) = received.next(reading, self.timings.handshake_step).await? else {
             return Err(ConnectionError::Unexpected("the offset to begin with").into());
@@ -214,6 +218,7 @@ impl Replication {
             end: log.max_offset().get(),
             newest_epoch: part.newest_seen,
             epochs: part.epochs,
+            terms: Default::default(),
             journaling_role: Some(self.config.get().store.broker_role)
                 .filter(|_| role == StoreRole::Master),
         })

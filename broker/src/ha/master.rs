@@ -1,12 +1,14 @@
 //! The addresses and state of a slave's master.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::base::boot_time;
 use crate::base::{Mutex, Registered};
 
 use super::status::Progress;
@@ -32,6 +34,10 @@ pub struct Master {
     pub(super) has_journal: watch::Sender<Option<bool>>,
     places: watch::Sender<Option<Places>>,
     is_away: watch::Sender<bool>,
+    /// When that last became true, as [`boot_time`].
+    away_since: Mutex<Duration>,
+    /// The address of the last master, if it checks the rights of clients whose requests are passed on.
+    pub(super) checking: Mutex<Option<String>>,
     /// Held while the log grows: no message arrives while queues are deleted.
     pub(super) growing: tokio::sync::Mutex<()>,
     /// Offset of the last record that arrived damaged.
@@ -64,6 +70,8 @@ impl Master {
         });
         Self {
             set: Mutex::new(set),
+            away_since: Mutex::new(boot_time()),
+            checking: Mutex::default(),
             has_journal: watch::Sender::new(None),
             is_away: watch::Sender::new(places.is_none()),
             places: watch::Sender::new(places),
@@ -128,8 +136,33 @@ impl Master {
     }
 
     fn note_whether_away(&self) {
-        self.is_away
-            .send_modify(|is_away| *is_away = self.trouble().is_some() || self.places().is_none());
+        self.is_away.send_modify(|is_away| {
+            if !*is_away {
+                *self.away_since.lock() = boot_time();
+            }
+            *is_away = self.trouble().is_some() || self.places().is_none();
+        });
+    }
+
+    /// For how long this slave has had no master that it can reach.
+    pub(crate) fn time_away(&self) -> Duration {
+        let is_away = *self.is_away.borrow();
+        if is_away {
+            boot_time().saturating_sub(*self.away_since.lock())
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// The master's address for clients, if it checks their rights itself.
+    pub(crate) fn checking_address(&self) -> Option<String> {
+        let address = self.places()?.clients;
+        (self.checking.lock().as_ref() == Some(&address)).then_some(address)
+    }
+
+    /// Whether this slave has copied a master of an earlier release last.
+    pub(crate) fn trusts_slaves(&self) -> bool {
+        self.has_journal.borrow().is_some() && self.checking.lock().is_none()
     }
 
     /// Tells whether this slave has no master that it can reach.

@@ -84,6 +84,7 @@ pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
+const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.
 pub(crate) struct Replication {

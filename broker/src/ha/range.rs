@@ -244,6 +244,7 @@ mod tests {
             mark,
         };
         let master = MasterLog {
+            terms: Default::default(),
             journaling_role: None,
             first: 200,
             end: 900,

@@ -1,8 +1,9 @@
 //! A member of a set that elects its master (`enableControllerMode`) reports to all name servers. Their answers say who is
 //! master in which epoch, and become events of its role.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -11,6 +12,7 @@ use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_store::{StoreError, StoreRole};
 use tokio::time::Instant;
 
+use crate::base::ReportExtras;
 use crate::base::{PeerError, Target, boot_time, name_servers_of};
 
 use super::master::Places;
@@ -21,10 +23,29 @@ use super::{Replication, blocking};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between reports while a change is under way.
 const SOON: Duration = Duration::from_millis(100);
+/// With `quickFailover`, a master is replaced when so many of its reports are missing.
+const MISSED_REPORTS: u64 = 6;
+const MIN_SILENCE_MS: u64 = 1_500;
 /// Clocks that differ by more are named in the log, ms. `mqadmin clusterDiagnose` allows the same.
 const CLOCKS_APART_MS: u64 = 5_000;
 
 type ReportAnswer = Result<Option<ReportMemberResponse<'static>>, PeerError>;
+
+/// The end of one report.
+struct Reported {
+    server: String,
+    /// The epoch that it named.
+    epoch: i64,
+    asked_ms: i64,
+    answer: ReportAnswer,
+}
+
+#[derive(Debug, PartialEq)]
+enum Reply {
+    Taken,
+    Refused(String),
+    Silence,
+}
 
 fn agreed_in(header: ReportMemberResponse<'_>) -> Option<Agreed> {
     let places = header.ha_server_addr.zip(header.master_addr);
@@ -46,6 +67,8 @@ fn agreed_in(header: ReportMemberResponse<'_>) -> Option<Agreed> {
 struct Logged {
     /// Why name servers refuse the reports.
     trouble: Option<String>,
+    /// What each name server has last done with a report.
+    replies: BTreeMap<String, Reply>,
     /// The name servers whose clock differs.
     clocks_apart: BTreeSet<String>,
 }
@@ -88,19 +111,43 @@ impl Replication {
             return;
         }
         let mut logged = Logged::default();
+        self.note_election_trouble(&mut logged);
+        let mut calls = FuturesUnordered::new();
+        // A name server that has vanished must not delay the reports to the others.
+        let mut asked = BTreeSet::new();
+        let mut sent = None::<Instant>;
         let report = async {
             loop {
-                let begun = Instant::now();
-                self.report(&mut logged, false).await;
+                let interval = self.config.get().store.broker_heartbeat_interval;
                 let pause = if self.changes_soon() {
                     SOON
                 } else {
-                    Duration::from_millis(self.config.get().store.broker_heartbeat_interval)
+                    Duration::from_millis(interval)
                 };
+                let due = sent.map_or_else(Instant::now, |sent| sent + pause);
                 tokio::select! {
                     biased;
-                    () = tokio::time::sleep_until(begun + pause) => {}
+                    Some(reported) = calls.next() => {
+                        let Reported { server, .. } = &reported;
+                        asked.remove(server);
+                        self.take_answer(reported, &mut logged);
+                        continue;
+                    }
+                    () = tokio::time::sleep_until(due) => {}
                     () = self.role.hurry.notified() => {}
+                }
+                sent = Some(Instant::now());
+                let mut servers = name_servers_of(&self.config.get());
+                logged.replies.retain(|server, _| servers.contains(server));
+                servers.retain(|server| !asked.contains(server));
+                match self.send_reports(&servers, false).await {
+                    Ok(reports) => {
+                        calls.extend(reports);
+                        asked.extend(servers);
+                    }
+                    Err(error) => logged.tell(Some(format!(
+                        "this broker takes no part in elections: {error}"
+                    ))),
                 }
             }
         };
@@ -109,7 +156,11 @@ impl Replication {
 
     /// The last report before this broker stops.
     pub(super) async fn report_leaving(self: &Arc<Self>) {
-        self.report(&mut Logged::default(), true).await;
+        let servers = name_servers_of(&self.config.get());
+        // Without it, the name servers notice the stop a little later.
+        if let Ok(reports) = self.send_reports(&servers, true).await {
+            futures_util::future::join_all(reports).await;
+        }
     }
 
     /// Whether the in-sync set or the master is likely to change.
@@ -121,62 +172,57 @@ impl Replication {
         }
     }
 
-    /// Reports this broker's state to all name servers, and posts their answers.
-    async fn report(self: &Arc<Self>, logged: &mut Logged, leaving: bool) {
-        let (mut calls, epoch) = match self.send_reports(leaving).await {
-            Ok(sent) => sent,
-            Err(error) => {
-                return logged.tell(Some(format!(
-                    "this broker takes no part in elections: {error}"
-                )));
+    /// Posts what a name server says about the set.
+    fn take_answer(&self, reported: Reported, logged: &mut Logged) {
+        let Reported {
+            server,
+            epoch,
+            asked_ms,
+            answer,
+        } = reported;
+        let reply = match answer {
+            Ok(Some(header)) => {
+                if let Some(time) = header.time {
+                    logged.compare_clocks(&server, time, (asked_ms, self.clock.now_ms()));
+                }
+                if header.step_down {
+                    self.role.post(Event::StepDown { epoch });
+                }
+                if let Some(agreed) = agreed_in(header)
+                    && self.check_users_for(&agreed)
+                {
+                    self.role.post(Event::Agreed(agreed));
+                }
+                Reply::Taken
             }
+            Ok(None) => Reply::Taken,
+            Err(PeerError::Refused {
+                code: response::REQUEST_CODE_NOT_SUPPORTED,
+                ..
+            }) => Reply::Refused(format!(
+                "enableControllerMode=true, but the name server {server} elects no masters: start it with enableControllerInNamesrv=true"
+            )),
+            Err(PeerError::Refused { remark, .. }) => Reply::Refused(format!(
+                "the name server {server} refuses this broker as a member of {}: {remark}",
+                self.identity.name
+            )),
+            // Registrations log that a name server does not answer.
+            Err(PeerError::Call(_)) => Reply::Silence,
         };
-        // The calls begin when they are polled.
-        let asked = self.clock.now_ms();
-        // Of several errors, always pick the same one, so that it is logged only once.
-        let mut troubles = BTreeSet::new();
-        let mut answered = false;
-        while let Some((server, answer)) = calls.next().await {
-            answered |= !matches!(answer, Err(PeerError::Call(_)));
-            match answer {
-                Ok(Some(header)) => {
-                    if let Some(time) = header.time {
-                        logged.compare_clocks(&server, time, (asked, self.clock.now_ms()));
-                    }
-                    if header.step_down && !leaving {
-                        self.role.post(Event::StepDown { epoch });
-                    }
-                    if let Some(agreed) = agreed_in(header)
-                        && self.check_users_for(&agreed)
-                    {
-                        self.role.post(Event::Agreed(agreed));
-                    }
-                }
-                Err(PeerError::Refused {
-                    code: response::REQUEST_CODE_NOT_SUPPORTED,
-                    ..
-                }) => {
-                    troubles.insert(format!(
-                        "enableControllerMode=true, but the name server {server} elects no masters: start it with \
-                         enableControllerInNamesrv=true"
-                    ));
-                }
-                Err(PeerError::Refused { remark, .. }) => {
-                    troubles.insert(format!(
-                        "the name server {server} refuses this broker as a member of {}: {}",
-                        self.identity.name, remark
-                    ));
-                }
-                // Registrations log that a name server does not answer.
-                Ok(None) | Err(PeerError::Call(_)) => {}
-            }
-        }
-        if !answered && !leaving {
-            troubles.insert(
-                "no name server answers this broker (namesrvAddr): it keeps its role, and gets no new one".to_owned(),
-            );
-        }
-        let trouble = troubles.pop_first();
+        logged.replies.insert(server, reply);
+        self.note_election_trouble(logged);
+    }
+
+    fn note_election_trouble(&self, logged: &mut Logged) {
+        let is_silent = |server: &String| logged.replies.get(server) == Some(&Reply::Silence);
+        let trouble = if name_servers_of(&self.config.get()).iter().all(is_silent) {
+            Some("no name server answers this broker (namesrvAddr): it keeps its role, and gets no new one".to_owned())
+        } else {
+            logged.replies.values().find_map(|reply| match reply {
+                Reply::Refused(why) => Some(why.clone()),
+                Reply::Taken | Reply::Silence => None,
+            })
+        };
         self.role.election_trouble.lock().clone_from(&trouble);
         logged.tell(trouble);
     }
@@ -188,17 +234,12 @@ impl Replication {
         }
     }
 
-    /// Returns the answers to come, each with its name server, and the epoch that the report names.
+    /// Returns the answers to come.
     async fn send_reports(
         &self,
+        servers: &[String],
         leaving: bool,
-    ) -> Result<
-        (
-            FuturesUnordered<impl Future<Output = (String, ReportAnswer)> + use<>>,
-            i64,
-        ),
-        StoreError,
-    > {
+    ) -> Result<Vec<impl Future<Output = Reported> + use<>>, StoreError> {
         let store = self.store.clone();
         let part = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
@@ -232,20 +273,35 @@ impl Replication {
             log_end: end.get(),
             intact: part.intact,
             electable: self.role.files.is_electable()
+                && !self.role.is_stopping.load(Ordering::Relaxed)
                 && self.log.refuse_while_damaged().is_ok()
                 && self.has_users_to_lead(),
             leaving: leaving || stands_back,
             in_sync,
             version: proposal.map(|(version, _)| version),
         };
-        let cannot_write = self.store.log_store().gate().cannot_write();
+        let keys = self.config.get();
+        let is_quick = self.role.is_quick && self.role.files.fails_over_quickly(&keys);
+        let extras = ReportExtras {
+            cannot_write: self.store.log_store().gate().cannot_write(),
+            allowed_silence_ms: is_quick.then(|| {
+                (MISSED_REPORTS * keys.store.broker_heartbeat_interval).max(MIN_SILENCE_MS) as i64
+            }),
+        };
+        let asked_ms = self.clock.now_ms();
         let call = |server: String| {
             let answer = self
                 .peers
-                .report(Target::new(&server, TIMEOUT), &header, cannot_write);
-            async move { (server, answer.await) }
+                .report(Target::new(&server, TIMEOUT), &header, extras);
+            async move {
+                Reported {
+                    server,
+                    epoch,
+                    asked_ms,
+                    answer: answer.await,
+                }
+            }
         };
-        let servers = name_servers_of(&self.config.get());
-        Ok((servers.into_iter().map(call).collect(), epoch))
+        Ok(servers.iter().cloned().map(call).collect())
     }
 }

@@ -177,6 +177,7 @@ mod tests {
                 end,
                 newest_epoch: 2,
                 epochs: epochs.to_vec(),
+                terms: Default::default(),
                 journaling_role: None,
             };
             rank((&own, PhysicalOffset(own_end)), &theirs)

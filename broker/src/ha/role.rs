@@ -138,10 +138,8 @@ pub(super) struct Machine {
     /// The newest epoch that it has heard of, also before this start.
     newest: i64,
     agreed: Agreed,
-    /// How long it does not become master after an acknowledgement.
-    lease: Duration,
-    /// When it last acknowledged something to a master.
-    lease_granted: Option<Duration>,
+    /// It does not become master before this time.
+    lease_ends: Option<Duration>,
     /// Until when it asks not to be elected.
     stands_back: Duration,
     /// Whether its log has all that it has acknowledged. A power cut makes this false.
@@ -162,8 +160,7 @@ impl Machine {
             term,
             newest: 0,
             agreed: Agreed::default(),
-            lease: Duration::ZERO,
-            lease_granted: None,
+            lease_ends: None,
             stands_back: Duration::ZERO,
             is_intact: true,
         }
@@ -174,9 +171,8 @@ impl Machine {
         Self {
             is_elected: true,
             newest,
-            lease,
-            // An acknowledgement may have been sent right before the last stop.
-            lease_granted: Some(now),
+            // An acknowledgement may have been sent right before the last stop, and for the longest lease.
+            lease_ends: Some(now + lease),
             ..Self::configured(id, false, 0)
         }
     }
@@ -203,26 +199,23 @@ impl Machine {
         self.is_intact = is_intact;
     }
 
-    /// Called before an acknowledgement is sent.
-    pub(super) fn grant_lease(&mut self, now: Duration) {
+    /// Called before an acknowledgement is sent. A shorter lease replaces a longer one, because earlier masters stopped before this one began.
+    pub(super) fn grant_lease(&mut self, until: Duration) {
         if self.is_elected {
             assert!(!self.is_master(), "a master acknowledges to nobody");
-            self.lease_granted = Some(now);
+            self.lease_ends = Some(until);
         }
     }
 
     /// The master has stopped accepting messages, so the lease ends early. Earlier masters stopped before it began.
     pub(super) fn release(&mut self) {
-        self.lease_granted = None;
+        self.lease_ends = None;
     }
 
     /// When the next [`Event::Tick`] changes something.
     pub(super) fn deadline(&self) -> Option<Duration> {
         match self.phase {
-            Phase::Elected { .. } => Some(
-                self.lease_granted
-                    .map_or(Duration::ZERO, |then| then + self.lease),
-            ),
+            Phase::Elected { .. } => Some(self.lease_ends.unwrap_or_default()),
             Phase::Paused { until } => Some(until),
             Phase::Following | Phase::Leading | Phase::Leaving => None,
         }
@@ -280,7 +273,7 @@ impl Machine {
                 "only the elected broker leads"
             );
             assert!(
-                self.lease_granted.is_none(),
+                self.lease_ends.is_none(),
                 "no broker leads while its lease lasts"
             );
         }
@@ -292,7 +285,7 @@ impl Machine {
             (_, Event::Agreed(agreed)) if self.is_news(&agreed) => self.adopt(agreed),
             (Phase::Elected { is_clean }, Event::Tick) if self.deadline() <= Some(now) => {
                 self.phase = Phase::Leading;
-                self.lease_granted = None;
+                self.lease_ends = None;
                 vec![
                     Action::BeginEpoch(Beginning::Elected(self.term)),
                     Action::Lead { is_clean },

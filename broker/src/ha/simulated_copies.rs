@@ -281,6 +281,7 @@ impl World {
             }
             Frame::Join(..) => {
                 let follow = MasterLog {
+                    terms: Default::default(),
                     journaling_role: None,
                     first: 0,
                     end: master.end(),

@@ -445,7 +445,7 @@ impl World {
         let slave = &mut self.brokers[id];
         slave.admitted = Some(epoch);
         slave.disk.lost &= end < source.len();
-        slave.machine.grant_lease(self.time);
+        slave.machine.grant_lease(self.time + LEASE);
         self.brokers[master_id]
             .acks
             .push((id, epoch, end, self.time));

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_common::config::Config;
@@ -25,12 +25,19 @@ const PREDECESSOR: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set without `brokerRole`. A lost slave has to leave the in-sync set
 /// before the sends that wait for it time out, which takes 3 s at the broker and in stock clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
+/// The defaults with `quickFailover`.
+const QUICK_MAX_LAG_MS: u64 = 1500;
+const QUICK_HEARTBEAT_MS: u64 = 250;
 
 /// The role of a running broker.
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(super) machine: Mutex<Machine>,
     pub(super) files: RoleFiles,
+    /// See [`RoleFiles::fails_over_quickly`].
+    pub(crate) is_quick: bool,
+    /// It is about to stop, and must not be elected.
+    pub(super) is_stopping: AtomicBool,
     /// Held while actions are carried out.
     changing: tokio::sync::Mutex<()>,
     /// Held while a command promotes this broker.
@@ -54,12 +61,19 @@ impl Role {
     pub(crate) fn apply_first(files: &RoleFiles, config: &Config<BrokerConfig>) {
         let is_elected = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
-        if WhenAlone::of(config) == WhenAlone::Succeeds
-            && !config.is_given("haMaxTimeSlaveNotCatchup")
+        let is_quick = files.fails_over_quickly(&config.get());
+        if !config.is_given("haMaxTimeSlaveNotCatchup")
+            && (is_quick || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
-            config.override_with(|keys| {
-                keys.store.ha_max_time_slave_not_catchup = MAX_LAG_WITHOUT_ROLE_MS
-            });
+            let max_lag = if is_quick {
+                QUICK_MAX_LAG_MS
+            } else {
+                MAX_LAG_WITHOUT_ROLE_MS
+            };
+            config.override_with(|keys| keys.store.ha_max_time_slave_not_catchup = max_lag);
+        }
+        if is_quick && !config.is_given("brokerHeartbeatInterval") {
+            config.override_with(|keys| keys.store.broker_heartbeat_interval = QUICK_HEARTBEAT_MS);
         }
         match files.assigned() {
             Some(assigned) => apply_role(config, assigned.role, assigned.id),
@@ -88,6 +102,8 @@ impl Role {
         };
         Self {
             machine: Mutex::new(machine),
+            is_quick: files.fails_over_quickly(keys),
+            is_stopping: AtomicBool::new(false),
             files,
             changing: tokio::sync::Mutex::default(),
             promoting: tokio::sync::Mutex::default(),
@@ -145,8 +161,8 @@ impl Role {
     }
 
     /// See [`Machine::grant_lease`].
-    pub(super) fn grant_lease(&self) {
-        self.machine.lock().grant_lease(boot_time());
+    pub(super) fn grant_lease(&self, lease: Duration) {
+        self.machine.lock().grant_lease(boot_time() + lease);
     }
 
     /// See [`Machine::release`].
@@ -244,9 +260,9 @@ impl Replication {
                 tracing::info!(
                     "this master hands over: it stops, it cannot write, or an administrator wants another one"
                 );
-                self.slaves
-                    .get_all(self.store.log_store().settled_end().get())
-                    .await
+                let end = self.store.log_store().settled_end();
+                // Sends wait for the disk first, and only a master can confirm them afterwards.
+                tokio::join!(self.slaves.get_all(end.get()), self.safe_end(PREDECESSOR));
             }
             Action::Save(role) => may_block(|| self.role.files.assign(role))
                 .map_err(|error| Refusal::error(error.to_string()))?,
@@ -321,10 +337,11 @@ impl Replication {
             "this broker was elected master of {} in epoch {epoch}",
             self.identity.name
         );
-        let is_bound = self.role.machine.lock().deadline() > Some(boot_time());
-        if let Some(before) = self.master.places().filter(|_| is_bound) {
+        let lease_ends = self.role.machine.lock().deadline().unwrap_or_default();
+        let left = lease_ends.saturating_sub(boot_time());
+        if let Some(before) = self.master.places().filter(|_| !left.is_zero()) {
             let told = self.hand_over(&before.clients, "elected", self.identity.id, epoch);
-            if let Ok(Ok(_)) = tokio::time::timeout(PREDECESSOR, told).await {
+            if let Ok(Ok(_)) = tokio::time::timeout(PREDECESSOR.min(left), told).await {
                 self.role.release();
             }
         }
@@ -444,6 +461,23 @@ impl Replication {
                 .log_store()
                 .raise_next_queue_offset(topic, queue_id, QueueOffset(next));
         }
+    }
+
+    /// Before a broker stops: an elected master that has a successor hands over, and clients with an old route are served until they
+    /// have the new one.
+    pub(crate) async fn release_clients(self: &Arc<Self>) {
+        self.role.is_stopping.store(true, Ordering::Relaxed);
+        let epoch = self.role.epoch();
+        if self.role.is_elected() && !self.slaves.in_sync_members().is_empty() {
+            let idle_ms = self.clock.now_ms() - self.store.log().last_store_timestamp();
+            // A failure is logged, and the stop goes on.
+            let _ = self.change_role(Event::StepDown { epoch }).await;
+            self.forwarding
+                .note_use_before(Duration::from_millis(idle_ms.max(0).unsigned_abs()));
+        }
+        self.start_again
+            .run_until_cancelled(self.forwarding.until_unused())
+            .await;
     }
 
     /// Before an elected broker stops: a master hands over, and the name servers learn that it leaves.

@@ -44,11 +44,16 @@ impl Log {
                 self.store.log().max_offset().get(),
                 keys.ha_slave_fallbehind_max,
             );
+        // Such a master takes nothing without a slave, so it has just stepped down. The wait fails at once.
+        let is_replaced =
+            is_copied && !has_slave && keys.enable_controller_mode && keys.min_in_sync_replicas > 1;
+        let timeout = Duration::from_millis(keys.slave_timeout.max(0) as u64);
         Awaited {
             disk: keys.flush_disk_type == FlushDiskType::SyncFlush,
             slaves_until: has_slave
-                .then(|| begun + Duration::from_millis(keys.slave_timeout.max(0) as u64)),
-            lacks_slave: is_copied && !has_slave,
+                .then(|| begun + timeout)
+                .or(is_replaced.then_some(begun)),
+            lacks_slave: is_copied && !has_slave && !is_replaced,
         }
     }
 
@@ -93,6 +98,18 @@ impl Log {
         };
         self.store
             .wait_flushed(PhysicalOffset(end), Box::new(waiter));
+    }
+
+    /// Stock producers take a slave's timeout for a success. Where a failover may lose the message, they get an error, and send it again.
+    pub(crate) fn for_producer(&self, waited: Waited) -> Waited {
+        let code = waited?;
+        let keys = &self.config.get().store;
+        let may_be_lost = || keys.min_in_sync_replicas > 1 || self.refuse_changes().is_err();
+        if code == response::FLUSH_SLAVE_TIMEOUT && keys.enable_controller_mode && may_be_lost() {
+            let why = "the slaves have not confirmed the message, so a failover may lose it: send it again";
+            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, why));
+        }
+        Ok(code)
     }
 
     /// To be called before a change whose answer waits for it.

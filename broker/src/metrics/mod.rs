@@ -53,6 +53,11 @@ impl Monitored for Broker {
         Trouble::worst_of(&self.problems())
     }
 
+    fn is_master(&self) -> bool {
+        // Without its leases, it may have been replaced.
+        !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
+    }
+
     fn problems(&self) -> ProblemList {
         self.check_health()
     }

@@ -28,7 +28,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, PeerError, Peers, Registered, Target, Timings, in_thread, name_servers_of,
+    Call, Identity, PeerError, Peers, Registered, RegistrationExtras, Target, Timings, in_thread,
+    name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -407,8 +408,13 @@ impl Registrar {
         };
         let master_epoch =
             (self.role.is_elected() && header.broker_id == 0).then(|| self.role.epoch());
+        let keys = self.config.get();
+        let extras = RegistrationExtras {
+            master_epoch,
+            master_address: keys.store.master_address.as_deref(),
+        };
         self.peers
-            .register(self.target(server), &header, master_epoch, body.bytes)
+            .register(self.target(server), &header, extras, body.bytes)
     }
 
     /// Whether a name server has other versions of this broker's topics.

@@ -77,10 +77,13 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
             header.consumer_group
         )));
     }
-    let consumer_id_list = members
-        .iter()
-        .map(|member| member.client_id.to_string())
-        .collect();
+    let mut consumer_id_list =
+        Vec::from_iter(members.iter().map(|member| member.client_id.to_string()));
+    if broker.config.get().store.master_address.is_some() {
+        // A client may be connected both directly and through the balancer. Its second share of the queues would have no reader.
+        consumer_id_list.sort();
+        consumer_id_list.dedup();
+    }
     Ok(success(request).with_body(ConsumerIdList { consumer_id_list }.to_wire()))
 }
 

@@ -60,6 +60,11 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// For how long its broker has stalled so far.
+    pub(super) fn stalled_ms(&self) -> i64 {
+        self.model.get().stalled_ms[self.host]
+    }
+
     /// `None`: the broker is down.
     pub(super) async fn connect(
         pool: minimq_remoting::Client,

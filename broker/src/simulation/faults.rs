@@ -39,6 +39,9 @@ pub(super) const OF_BROKERS: [Fault; 8] = [
     damage_record,
 ];
 
+/// Every elected set gets them.
+pub(super) const OF_ELECTIONS: [Fault; 4] = [isolate_master, isolate_master, suspect_master, stall];
+
 /// These keep every log whole.
 pub(super) const RESTARTS: [Fault; 2] = [kill, hand_over];
 
@@ -73,6 +76,7 @@ impl Set {
             .count();
         let is_intact = |host: &Host| {
             host.is_up()
+                && host.stall.is_none()
                 && host.damaged_message.is_none()
                 && host.broker().log.refuse_while_damaged().is_ok()
                 && host
@@ -125,6 +129,38 @@ fn divide_network(set: &mut Set) {
             set.note(format!("{host} is apart from node {other}"));
             set.network.get().divide(node, other);
         }
+    }
+}
+
+/// It goes on taking messages that its slaves never get, and stays cut off for long enough to be replaced.
+fn isolate_master(set: &mut Set) {
+    let Some(host) = set.master().filter(|_| set.has_three_copies()) else {
+        return;
+    };
+    set.note(format!("the master {host} is cut off from all servers"));
+    let node = set.hosts[host].node();
+    for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
+        set.network.get().divide(node, other);
+    }
+    set.heals_after_ms = now_ms() + set.rng.i64(2_000..7_000);
+}
+
+/// A firewall resets the connections of a sound master to the name servers.
+fn suspect_master(set: &mut Set) {
+    let Some(host) = set.master().filter(|_| set.has_three_copies()) else {
+        return;
+    };
+    set.note(format!("the master {host} is suspected"));
+    let node = set.hosts[host].node();
+    set.network.get().divide(node, NAME_SERVERS);
+    set.network.get().close_reports(node);
+}
+
+fn stall(set: &mut Set) {
+    if let Some(host) = set.victim_with_two_copies() {
+        let ms = set.rng.i64(500..2_500);
+        set.note(format!("{host} stalls for {ms} ms"));
+        set.hosts[host].stall = Some(now_ms()..now_ms() + ms);
     }
 }
 
@@ -267,7 +303,7 @@ fn mend_by_chance(set: &mut Set) {
         // A cleaner deletes only if its disk is nearly full.
         20..40 if is_up => clean(set, host),
         60..62 => set.hosts[host].set_capacity(None),
-        62..65 if !set.network.get().is_whole() => {
+        62..65 if now_ms() >= set.heals_after_ms && !set.network.get().is_whole() => {
             set.note("the network is whole".to_owned());
             set.network.get().heal();
         }

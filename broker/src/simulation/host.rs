@@ -80,6 +80,8 @@ pub(super) struct Host {
     /// How far its clock is ahead.
     pub(super) skew_ms: i64,
     pub(super) starts: u32,
+    /// The true times between which its process does not run, ms.
+    pub(super) stall: Option<std::ops::Range<i64>>,
     process: Option<Process>,
 }
 
@@ -122,6 +124,7 @@ impl Host {
             time,
             skew_ms: 0,
             starts: 0,
+            stall: None,
             process: None,
         }
     }
@@ -144,9 +147,10 @@ impl Host {
 
     /// Whether it is master, and its slaves allow it to take messages. Its disk may be full.
     pub(super) fn takes_messages(&self) -> bool {
-        self.process.as_ref().is_some_and(|Process { broker, .. }| {
-            !broker.config.get().is_slave() && broker.log.refuse_changes().is_ok()
-        })
+        self.stall.is_none()
+            && self.process.as_ref().is_some_and(|Process { broker, .. }| {
+                !broker.config.get().is_slave() && broker.log.refuse_changes().is_ok()
+            })
     }
 
     /// The end of the log that no fault of the simulation may take from this master.
@@ -168,6 +172,14 @@ impl Host {
             Roles::Elected => {
                 sources.set_key("enableControllerMode", "true");
                 sources.set_key("minInSyncReplicas", "2");
+                // Members have different leases, and change them when they restart.
+                let is_quick = self
+                    .scenario
+                    .quick_starts
+                    .rotate_left(self.starts * 3 + self.id as u32)
+                    % 2
+                    == 1;
+                sources.set_key("quickFailover", &is_quick.to_string());
                 "SYNC_MASTER"
             }
             _ if self.id > 0 => "SLAVE",
@@ -335,6 +347,14 @@ impl Host {
             return;
         };
         let _span = tracing::info_span!("broker", set = self.scenario.name, id = self.id).entered();
+        if let Some(stall) = self.stall.take_if(|stall| stall.end <= now_ms()) {
+            runtime.block_on(tokio::time::advance(Duration::from_millis(
+                (stall.end - stall.start) as u64,
+            )));
+        }
+        if self.stall.is_some() {
+            return;
+        }
         runtime.block_on(async {
             // A full disk fails here, and the threads of a store would try again.
             let _ = internal::do_background_work(&broker.store, checkpoint);
@@ -382,6 +402,7 @@ impl Host {
     fn end_process(&mut self) {
         let node = self.network.get().nodes[self.node()].take();
         node.into_iter().for_each(Node::close);
+        self.stall = None;
         if let Some(Process {
             runtime, broker, ..
         }) = self.process.take()
@@ -393,6 +414,7 @@ impl Host {
     }
 
     pub(super) fn kill(&mut self) {
+        self.network.get().close_reports(self.node());
         self.disk = internal::disk_after_kill(&self.disk);
         self.end_process();
     }

@@ -120,6 +120,8 @@ pub(super) struct Model {
     pub(super) master: Option<usize>,
     /// The last time with a fault, or without a master.
     pub(super) disturbed_ms: i64,
+    /// For how long each host has stalled so far.
+    pub(super) stalled_ms: [i64; 3],
     /// How far any clock has been off.
     pub(super) skews_ms: RangeInclusive<i64>,
     pub(super) messages: Vec<Message>,
@@ -142,6 +144,7 @@ impl Model {
             is_filter_server_away: false,
             master: None,
             disturbed_ms: 0,
+            stalled_ms: [0; 3],
             skews_ms: 0..=0,
             messages: Vec::new(),
             receipts: Vec::new(),

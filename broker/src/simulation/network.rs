@@ -30,7 +30,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportExtras,
+    Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 use crate::log::records::read_bytes;
@@ -156,6 +157,11 @@ fn number_in(address: &str) -> usize {
 impl Network {
     pub(super) fn divide(&mut self, one: usize, other: usize) {
         self.apart.insert((one.min(other), one.max(other)));
+    }
+
+    /// The name servers see the end of the connection on which this node reports.
+    pub(super) fn close_reports(&mut self, node: usize) {
+        self.heard.connection_closed(node as u64, now_ms());
     }
 
     pub(super) fn heal(&mut self) {
@@ -341,7 +347,7 @@ impl Peers for SimulatedPeers {
         &self,
         _: Target<'_>,
         _: &RegisterBrokerRequest<'_>,
-        _: Option<i64>,
+        _: RegistrationExtras<'_>,
         _: Bytes,
     ) -> Call<Registered> {
         let master = self.scenario.first_node;
@@ -417,13 +423,17 @@ impl Peers for SimulatedPeers {
         &self,
         _: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        _: bool,
+        extras: ReportExtras,
     ) -> Call<Option<ReportMemberResponse<'static>>> {
         let mut network = self.network.get();
         if !network.reaches(self.own, NAME_SERVERS) {
             return at_once(Ok(None));
         }
-        at_once(network.hear(report).map(Some))
+        let answer = network.hear(report);
+        if let Some(ms) = extras.allowed_silence_ms.filter(|_| answer.is_ok()) {
+            network.heard.watch(report, ms, self.own as u64);
+        }
+        at_once(answer.map(Some))
     }
 
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64> {

@@ -91,6 +91,8 @@ pub(super) struct Scenario {
     pub(super) has_catalog: bool,
     /// `catalogWaitMillis=-1`.
     pub(super) waits_for_catalog: bool,
+    /// Each bit says for one start of a member whether it has `quickFailover`.
+    pub(super) quick_starts: u16,
     pub(super) first_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,
@@ -131,6 +133,10 @@ impl Scenario {
                 // The actors take the settings of a set for its own.
                 has_catalog: roles.len() == 1 && rng.clone().fork().u8(..3) == 0,
                 waits_for_catalog: false,
+                quick_starts: {
+                    let mut rng = rng.clone().fork();
+                    rng.u16(..) | rng.u16(..)
+                },
                 first_queues: rng.i32(1..=max_queues),
                 max_queues,
                 pull_selector,

@@ -30,6 +30,8 @@ pub(super) struct Set {
     pub(super) archive: Shared<ArchiveAudit>,
     /// The broker that was last seen as master.
     last_master: Weak<Broker>,
+    /// No partition ends by chance before this time.
+    pub(super) heals_after_ms: i64,
     ticks: u32,
 }
 
@@ -50,6 +52,7 @@ impl Set {
             audit: Audit::default(),
             archive,
             last_master: Weak::new(),
+            heals_after_ms: 0,
             ticks: 0,
         }
     }
@@ -85,6 +88,10 @@ impl Set {
         assert!(masters.next().is_none(), "two masters take messages");
         let mut model = self.model.get();
         let former = std::mem::replace(&mut model.master, master.map(|host| host.id));
+        for host in self.hosts.iter().filter(|host| host.stall.is_some()) {
+            model.stalled_ms[host.id] += tick.as_millis() as i64;
+            model.disturbed_ms = now_ms();
+        }
         if former != model.master || master.is_none_or(|host| host.has_small_disk) {
             model.disturbed_ms = now_ms();
         }

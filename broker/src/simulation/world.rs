@@ -90,6 +90,13 @@ impl World {
         let actors = actors::choose(&mut self.rng);
         let mut faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
         faults.extend(further_faults);
+        if self
+            .sets
+            .iter()
+            .any(|set| set.scenario.roles == Roles::Elected)
+        {
+            faults.extend(faults::OF_ELECTIONS);
+        }
         let joins_at = self.rng.u32(..BUSY_TICKS / 2);
         for tick in 0..BUSY_TICKS {
             let set = if tick < joins_at {

@@ -264,6 +264,8 @@ pub(crate) struct Epochs {
     /// The `boot` line of this start.
     boot: String,
     content: Mutex<Option<EpochsContent>>,
+    /// Held during a change. Readers do not wait for the disk, or a slow one would silence the broker's heartbeats.
+    writing: Mutex<()>,
 }
 
 impl Epochs {
@@ -298,6 +300,7 @@ impl Epochs {
             path,
             disk: Arc::clone(disk),
             content: Mutex::new(content),
+            writing: Mutex::new(()),
         };
         epochs.note_start(clean, checkpoint)?;
         Ok(epochs)
@@ -330,14 +333,14 @@ impl Epochs {
 
     /// Changes the file, or creates it. The change is on disk when this returns; after an error nothing has changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
-        let mut content = self.content.lock();
-        let mut new = content.clone().unwrap_or_else(|| {
+        let _writing = self.writing.lock();
+        let mut new = self.content().unwrap_or_else(|| {
             EpochsContent::new((u128::from(random()) << 64) | u128::from(random()))
         });
         change(&mut new);
         new.boot.clone_from(&self.boot);
         replace_file(&*self.disk, &self.path, new.to_text().as_bytes())?;
-        *content = Some(new);
+        *self.content.lock() = Some(new);
         Ok(())
     }
 }

@@ -108,10 +108,12 @@ async fn answer(request: Request, shared: &Arc<Shared>) -> Response {
     match request.path.as_str() {
         "/metrics" => figures(shared.clone(), takes_open_metrics(&request)).await,
         "/healthz" => Response::text("200 OK", "ok\n"),
+        "/masterz" if shared.subject().is_master() => Response::text("200 OK", "master\n"),
+        "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
         "/readyz" => readiness(&shared.subject().problems()),
         _ => Response::text(
             "404 Not Found",
-            "there are /metrics, /healthz and /readyz\n",
+            "there are /metrics, /healthz, /readyz and /masterz\n",
         ),
     }
 }

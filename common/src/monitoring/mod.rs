@@ -114,6 +114,11 @@ pub trait Monitored: Send + Sync + 'static {
         problems
     }
 
+    /// Whether it is the master of a broker set. `/masterz` tells that to balancers.
+    fn is_master(&self) -> bool {
+        false
+    }
+
     /// Writes the role's metrics. Runs on a thread that may block. Never called twice at the same time.
     ///
     /// # Errors

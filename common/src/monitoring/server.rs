@@ -35,6 +35,10 @@ impl<R: Monitored> Monitored for Served<R> {
         Trouble::worst_of(&self.problems())
     }
 
+    fn is_master(&self) -> bool {
+        self.role.upgrade().is_some_and(|role| role.is_master())
+    }
+
     fn problems(&self) -> ProblemList {
         if let Some(role) = self.role.upgrade() {
             return role.problems();

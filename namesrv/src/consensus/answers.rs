@@ -13,6 +13,7 @@ use minimq_protocol::header::{
     AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, RemoveMemberRequest,
     ReportMemberRequest, ReportMemberResponse,
 };
+use minimq_protocol::internal::ALLOWED_SILENCE_FIELD;
 use minimq_remoting::Answers;
 use openraft::error::{CheckIsLeaderError, RaftError};
 use openraft::raft::AppendEntriesResponse;
@@ -72,13 +73,14 @@ impl Consensus {
             return later.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
         };
         let own = self.clone();
+        let connection = answers.connection().id();
         tokio::spawn(async move {
-            let answer = own
-                .answer(&request)
-                .await
-                .unwrap_or_else(|Refusal(code, remark)| {
-                    Command::response_to(&request, code).with_remark(remark)
-                });
+            let answer =
+                own.answer(&request, connection)
+                    .await
+                    .unwrap_or_else(|Refusal(code, remark)| {
+                        Command::response_to(&request, code).with_remark(remark)
+                    });
             if let Some(change) = change {
                 change.answered(&answer);
             }
@@ -87,10 +89,10 @@ impl Consensus {
         });
     }
 
-    async fn answer(&self, request: &Command) -> Result<Command, Refusal> {
+    async fn answer(&self, request: &Command, connection: u64) -> Result<Command, Refusal> {
         let done = Command::response_to(request, response::SUCCESS);
         match request.code {
-            request::REPORT_MEMBER => self.report(request, done),
+            request::REPORT_MEMBER => self.report(request, connection, done),
             request::AGREE => Ok(done.with_body(self.agree(request).await?)),
             request::ELECT_MASTER => self.elect(request).await.map(|()| done),
             request::CLEAN_BROKER_DATA => self.remove(request).await.map(|()| done),
@@ -111,7 +113,22 @@ impl Consensus {
         })
     }
 
-    fn report(&self, request: &Command, done: Command) -> Result<Command, Refusal> {
+    pub(crate) fn connection_closed(&self, connection: u64) {
+        self.brokers
+            .lock()
+            .connection_closed(connection, self.now_ms());
+    }
+
+    pub(crate) fn can_fail_over(&self, set: &str) -> bool {
+        self.brokers.lock().can_fail_over(set)
+    }
+
+    fn report(
+        &self,
+        request: &Command,
+        connection: u64,
+        done: Command,
+    ) -> Result<Command, Refusal> {
         let report: ReportMemberRequest<'_> = request.header()?;
         let set = self
             .machine
@@ -121,6 +138,10 @@ impl Consensus {
         let agreed = agreed.map(|member| member.store.as_str());
         let mut brokers = self.brokers.lock();
         brokers.hear(&report, agreed, self.now_ms())?;
+        if let Some(ms) = request.ext.get(ALLOWED_SILENCE_FIELD) {
+            brokers.watch(&report, ms.parse()?, connection);
+        }
+        self.has_report.notify_one();
         let is_wanted = brokers.steps_down(&report, self.now_ms());
         let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
             && brokers.cannot_write(&report, &set, self.now_ms());

@@ -11,6 +11,7 @@ use openraft::raft::VoteRequest;
 use openraft::{Raft, ServerState, Vote};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio::time::timeout;
 
 use super::peers::ServerId;
 use super::{Consensus, Types};
@@ -18,12 +19,24 @@ use super::{Consensus, Types};
 const TICK: Duration = Duration::from_millis(100);
 /// How long a leader may be silent.
 const LEADER_SILENCE: Duration = Duration::from_secs(3);
+/// After this silence the leader is asked whether it lives, which needs no disk. Its heartbeats come every 750 ms.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Between the probes of two followers, so that the first one wins before the second begins.
+const STAGGER: Duration = Duration::from_millis(300);
 /// How long an election may take.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
 /// A winner syncs its vote, its victory and its first entry before its first heartbeat. One more is to spare.
 const SYNCS: u32 = 4;
 /// The longest sync that is waited for.
 const SLOWEST_SYNC: Duration = Duration::from_secs(5);
+
+#[derive(PartialEq)]
+enum Canvass {
+    Majority,
+    NoMajority,
+    OtherHasLongerLog,
+}
 
 impl Consensus {
     /// Puts off the next election.
@@ -36,16 +49,53 @@ impl Consensus {
         loop {
             // Chance keeps two name servers from beginning together.
             let chance = Duration::from_millis(fastrand::u64(..1_000));
-            while !self.is_due(raft, chance) {
+            let mut is_early = false;
+            while !is_early && !self.is_due(raft, chance) {
                 tokio::time::sleep(TICK).await;
+                is_early = self.is_leader_gone(raft).await;
             }
             let begun = Instant::now();
-            if self.canvass(raft).await && *self.led_at.lock() < begun {
+            // An early attempt goes on only with a majority, or a follower that is cut off would depose a sound leader.
+            let goes_on = if is_early {
+                timeout(PROBE_TIMEOUT + self.time_for_disk(), self.canvass(raft)).await
+                    == Ok(Canvass::Majority)
+            } else {
+                self.canvass(raft).await != Canvass::OtherHasLongerLog
+            };
+            if goes_on && *self.led_at.lock() < begun {
                 // It fails only if Raft has ended, which `take_part` reports.
                 let _ = raft.trigger().elect().await;
             }
-            self.is_led();
+            if goes_on || !is_early {
+                self.is_led();
+            }
         }
+    }
+
+    /// Only for brokers with `quickFailover`, whose master may have gone with the leader's machine.
+    async fn is_leader_gone(&self, raft: &Raft<Types>) -> bool {
+        let now = raft.metrics().borrow().clone();
+        let Some(leader) = now.current_leader else {
+            return false;
+        };
+        let mut followers = now
+            .membership_config
+            .membership()
+            .voter_ids()
+            .filter(|id| *id != leader);
+        let Some(rank) = followers.position(|id| id == self.id.0) else {
+            return false;
+        };
+        let is_silent = || self.led_at.lock().elapsed() > PROBE_AFTER + STAGGER * rank as u32;
+        if !is_silent() || !self.brokers.lock().watches_any() {
+            return false;
+        }
+        let answer = timeout(PROBE_TIMEOUT, self.network.hello(ServerId(leader))).await;
+        !matches!(answer, Ok(Ok(_))) && is_silent()
+    }
+
+    fn time_for_disk(&self) -> Duration {
+        self.log.sync_time().min(SLOWEST_SYNC) * SYNCS
     }
 
     fn is_due(&self, raft: &Raft<Types>, chance: Duration) -> bool {
@@ -60,13 +110,11 @@ impl Consensus {
             Some(_) => LEADER_SILENCE,
             None => ELECTION_TIME,
         };
-        let for_disk = self.log.sync_time().min(SLOWEST_SYNC) * SYNCS;
-        self.led_at.lock().elapsed() > usual + chance + for_disk
+        self.led_at.lock().elapsed() > usual + chance + self.time_for_disk()
     }
 
-    /// Asks for the votes of the next term, until a majority has stored them or all have answered. Returns `false` if
-    /// another name server has a longer log, and should lead instead.
-    async fn canvass(&self, raft: &Raft<Types>) -> bool {
+    /// Asks for the votes of the next term, until a majority has stored them or all have answered.
+    async fn canvass(&self, raft: &Raft<Types>) -> Canvass {
         let now = raft.metrics().borrow().clone();
         let last = self.log.read(super::log::Content::last);
         let request = VoteRequest::new(Vote::new(now.current_term + 1, self.id.0), last);
@@ -82,11 +130,15 @@ impl Consensus {
             && let Some(answer) = calls.join_next().await
         {
             match answer {
-                Ok(Ok(answer)) if answer.last_log_id > last => return false,
+                Ok(Ok(answer)) if answer.last_log_id > last => return Canvass::OtherHasLongerLog,
                 Ok(Ok(answer)) if answer.vote_granted => missing -= 1,
                 _ => {}
             }
         }
-        true
+        if missing == 0 {
+            Canvass::Majority
+        } else {
+            Canvass::NoMajority
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! Chooses the master of a broker set. This is a pure function of the agreed state and the brokers' reports. The leader
-//! of the name servers calls it twice a second.
+//! of the name servers calls it after each report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +39,11 @@ pub(super) struct Heartbeat {
 pub(super) const DISTRUST_MS: i64 = 30_000;
 
 impl Heartbeat {
+    /// For the master of `set`: whether it has started again or stepped down.
+    pub(super) fn has_lost_role(&self, set: &BrokerSet) -> bool {
+        self.epoch == 0 && self.newest_epoch >= set.epoch
+    }
+
     pub(super) fn can_write(&self) -> bool {
         self.could_not_write_ms
             .is_none_or(|then| self.at_ms - then > DISTRUST_MS)
@@ -126,9 +131,9 @@ pub(super) fn decide(
             .get(&master)
             .is_some_and(|heard| heard.epoch == set.epoch);
         // It has started again, or is about to stop.
-        let gives_up = known.get(&master).is_some_and(|heard| {
-            heard.leaving || heard.epoch == 0 && heard.newest_epoch >= set.epoch
-        });
+        let gives_up = known
+            .get(&master)
+            .is_some_and(|heard| heard.leaving || heard.has_lost_role(set));
         let had_time = others_had_time && times.now - times.elected > times.silence;
         if is_current || !(gives_up || had_time) {
             return Decision::Wait;
@@ -177,7 +182,11 @@ fn first(there: &BTreeMap<i64, &Heartbeat>) -> Decision {
 }
 
 /// Elects the successor of a master.
-fn next(set: &BrokerSet, there: &BTreeMap<i64, &Heartbeat>, failed: Option<i64>) -> Decision {
+pub(super) fn next(
+    set: &BrokerSet,
+    there: &BTreeMap<i64, &Heartbeat>,
+    failed: Option<i64>,
+) -> Decision {
     let in_sync: Vec<(i64, &Heartbeat)> = set
         .in_sync
         .iter()

@@ -21,6 +21,8 @@ use super::{Consensus, Server, Types, timing};
 
 /// Interval at which the leader commits changes and each name server checks the membership.
 pub(super) const ROUND: Duration = Duration::from_millis(500);
+/// A report begins the next round early, but each round looks at all sets.
+const SHORTEST_ROUND: Duration = Duration::from_millis(25);
 /// Timeout for committing one change.
 pub(super) const CHANGE_TIME: Duration = Duration::from_secs(5);
 /// Time for a new name server to copy the log.
@@ -123,7 +125,8 @@ impl Consensus {
                 let (now, mut brokers) = (self.now_ms(), self.brokers.lock());
                 self.machine.read(|sets| brokers.learn(sets, now));
             }
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(SHORTEST_ROUND).await;
+            let _ = timeout(ROUND, self.has_report.notified()).await;
         }
     }
 

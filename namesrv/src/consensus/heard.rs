@@ -7,12 +7,16 @@ use minimq_protocol::header::ReportMemberRequest;
 
 use super::decide::{Heartbeat, SILENCE_MS, Why};
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_fine};
+use super::suspicion::{STALL_MS, Watch};
 
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
     /// A broker that was silent for longer counts as lost.
     pub(super) silence_ms: i64,
+    pub(super) last_report_ms: i64,
+    /// Since when reports have come without a long gap.
+    pub(super) awake_since_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
     /// The epoch of each set, and when this name server learned of it.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
@@ -37,6 +41,7 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heard: Heartbeat,
+    pub(super) watch: Option<Watch>,
     /// It counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
@@ -87,6 +92,8 @@ impl Brokers {
     pub(super) fn with_silence(silence_ms: i64) -> Self {
         Self {
             silence_ms,
+            last_report_ms: 0,
+            awake_since_ms: 0,
             sets: BTreeMap::new(),
             epochs: BTreeMap::new(),
             wanted: BTreeMap::new(),
@@ -142,7 +149,11 @@ impl Brokers {
                 return Err(Refused::Full);
             }
         }
+        if now - std::mem::replace(&mut self.last_report_ms, now) > STALL_MS {
+            self.awake_since_ms = now;
+        }
         let broker = Broker {
+            watch: None,
             alive_until_ms: now.saturating_add(self.silence_ms),
             heard: Heartbeat {
                 at_ms: now,

@@ -2,7 +2,7 @@
 //! themselves by Raft. Brokers with `enableControllerMode` report to all of them, and the leader elects a new master when one
 //! is lost.
 //!
-//! * [`state`]: what they agree on · `decide`: who becomes master
+//! * [`state`]: what they agree on · `decide`: who becomes master · `suspicion`: when that happens early
 //! * `heard`: what brokers report · `news`: what the leader changes because of that
 //! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
@@ -26,6 +26,7 @@ pub mod peers;
 mod routes;
 pub mod state;
 mod storage;
+mod suspicion;
 #[cfg(test)]
 mod tests;
 
@@ -88,6 +89,7 @@ pub(crate) struct Consensus {
     /// Set when it is certain that no other process has this id.
     raft: OnceLock<Raft<Types>>,
     brokers: Mutex<Brokers>,
+    has_report: tokio::sync::Notify,
     /// `enableElectUncleanMaster`.
     unclean: bool,
     started: Instant,
@@ -150,6 +152,7 @@ impl Consensus {
             peers,
             log,
             raft: OnceLock::new(),
+            has_report: tokio::sync::Notify::new(),
             brokers: Mutex::new(Brokers::with_silence(silence_ms)),
             unclean: keys.enable_elect_unclean_master,
             started: Instant::now(),
@@ -218,8 +221,8 @@ fn timing() -> openraft::Config {
         cluster_name: "name servers".to_owned(),
         heartbeat_interval: 500,
         enable_elect: false,
-        election_timeout_min: 1_000,
-        election_timeout_max: 2_000,
+        election_timeout_min: 900,
+        election_timeout_max: 1_000,
         install_snapshot_timeout: 10_000,
         // What one request carries stays far below the size of a frame.
         max_payload_entries: 64,

@@ -56,7 +56,10 @@ impl Brokers {
             };
             let wanted = self.wanted.get(name).filter(|wanted| now < wanted.until_ms);
             let wanted = wanted.and_then(|wanted| wanted.id);
-            let decision = decide(set, &heard, times, (wanted, unclean));
+            let early = self
+                .replace_suspect(set, brokers, now)
+                .filter(|_| wanted.is_none());
+            let decision = early.unwrap_or_else(|| decide(set, &heard, times, (wanted, unclean)));
             let trouble = match decision {
                 Decision::Elect {
                     master,

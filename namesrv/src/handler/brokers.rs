@@ -10,6 +10,7 @@ use minimq_protocol::header::{
     RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WITH_ABSENT_SETS,
     WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
+use minimq_protocol::internal::MASTER_ADDRESS_FIELD;
 use minimq_remoting::Connection;
 
 use super::{Answered, Patience, Refusal, State, done, log, log_after};
@@ -78,6 +79,15 @@ impl State {
                 Refusal::error(refused)
             })?;
         drop(registry);
+        if header.broker_id == 0 {
+            let mut addresses = self.master_addresses.write();
+            match request.ext.get(MASTER_ADDRESS_FIELD) {
+                Some(address) => {
+                    addresses.insert(header.broker_name.to_owned(), address.to_owned())
+                }
+                None => addresses.remove(header.broker_name),
+            };
+        }
         log(&registered.changes);
         self.registered.insert(connection.id(), connection.clone());
         if connection.is_closed() {

@@ -12,7 +12,7 @@ mod kv;
 mod order;
 mod topics;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, HeaderError, NoHeader};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) kv: KvConfig,
+    /// The `masterAddress` of each set that has one.
+    pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
     pub(crate) changing_order: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
@@ -431,6 +433,9 @@ impl Service for Handler {
         let state = &self.0;
         let id = connection.id();
         state.proxies.lock().connection_closed(id);
+        if let Some(consensus) = &state.consensus {
+            consensus.connection_closed(id);
+        }
         if state.registered.remove(&id).is_none() || state.stopping.load(Ordering::Relaxed) {
             return;
         }

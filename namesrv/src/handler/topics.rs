@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use minimq_protocol::Command;
+use minimq_protocol::Language;
 use minimq_protocol::body::Flavour;
+use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest, WITH_ABSENT_SETS,
@@ -13,7 +15,7 @@ use super::{Answered, Patience, Refusal, State, done, log};
 use crate::registry::UnitList;
 
 impl State {
-    /// Body of answer 105. Without order it takes no lock, and allocates only after a route has changed.
+    /// Body of answer 105. A plain route allocates only after it has changed.
     pub(super) fn route(&self, request: &Command) -> Result<Bytes, Refusal> {
         // RocketMQ reports a missing topic name as an unknown topic "null".
         let header = request.header().unwrap_or(GetRouteInfoRequest {
@@ -39,11 +41,21 @@ impl State {
         }
         let body = self.view.route(header.topic).and_then(|route| {
             absent.retain(|queues| route.queue_of(&queues.broker_name).is_none());
-            if order.is_none() && absent.is_empty() {
+            // Our own clients follow a failover at once, and tools need the members.
+            let has_balancers =
+                request.language != Language::Rust && !self.master_addresses.read().is_empty();
+            let needs_master = request.language == Language::Go && self.consensus.is_some();
+            if order.is_none() && absent.is_empty() && !has_balancers && !needs_master {
                 return route.body(flavour);
             }
             let mut data = route.data(order)?;
             data.queue_datas.extend(absent);
+            if has_balancers {
+                self.name_balancers(&mut data);
+            }
+            if needs_master {
+                self.name_stand_ins(&mut data);
+            }
             Some(data.to_json(flavour).into())
         });
         body.ok_or_else(|| {
@@ -56,6 +68,34 @@ impl State {
                 ),
             )
         })
+    }
+
+    /// The Go client would keep a route without a master for 30 s. During an election it gets a slave, which holds and forwards its sends.
+    fn name_stand_ins(&self, route: &mut TopicRouteData) {
+        let Some(consensus) = &self.consensus else {
+            return;
+        };
+        for set in &mut route.broker_datas {
+            if !set.broker_addrs.contains_key(&0)
+                && consensus.can_fail_over(&set.broker_name)
+                && let Some(slave) = set.broker_addrs.values().next().cloned()
+            {
+                set.broker_addrs.insert(0, slave);
+            }
+        }
+    }
+
+    /// The slaves stay in the route, so that they get the heartbeats of consumers before one of them is elected.
+    fn name_balancers(&self, route: &mut TopicRouteData) {
+        let addresses = self.master_addresses.read();
+        for set in &mut route.broker_datas {
+            if let Some(balancer) = addresses.get(&set.broker_name)
+                && let Some(master) = set.broker_addrs.insert(0, balancer.clone())
+                && let Some(servers) = route.filter_server_table.remove(&master)
+            {
+                route.filter_server_table.insert(balancer.clone(), servers);
+            }
+        }
     }
 
     pub(super) fn topic_list(&self, request: &Command) -> Answered {

@@ -35,3 +35,9 @@ crate::body::wire_enum! {
         Topics = "topics",
     }
 }
+
+/// In a member's report: as master, it may be replaced after a silence of so many ms, or soon after its connection has closed.
+pub const ALLOWED_SILENCE_FIELD: &str = "allowedSilence";
+
+/// In a registration: the address that routes name for the set's master, whichever member that is.
+pub const MASTER_ADDRESS_FIELD: &str = "masterAddress";

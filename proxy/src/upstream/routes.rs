@@ -209,9 +209,11 @@ impl Routes {
 
     async fn registered(&self, topic: &str) -> Result<Route> {
         // The keys of an ordered topic also keep their queues at a set that this proxy has never seen.
-        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
+        let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
+        // The route then names the master itself, and no balancer.
+        request.language = minimq_protocol::Language::Rust;
         let answer = self.ask(request).await?;
         match answer.code {
             response::TOPIC_NOT_EXIST => Ok(Route::default()),

@@ -106,7 +106,15 @@ fn checked(
         ))
     })?;
     let brought = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
-    let filter = if brought {
+    let early = if brought {
+        None
+    } else {
+        filter_before_heartbeat(pulls, config, header)
+    };
+    let sub_version = (!brought && early.is_none()).then_some(header.sub_version);
+    let filter = if let Some(filter) = early {
+        Arc::new(filter)
+    } else if brought {
         let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
         filter_for(
             header.subscription.unwrap_or_default(),
@@ -136,7 +144,7 @@ fn checked(
             .and_then(|n| usize::try_from(n).ok())
             .unwrap_or(usize::MAX),
         filter,
-        sub_version: (!brought).then_some(header.sub_version),
+        sub_version,
         figures: gets.items(
             &pulls.stats,
             group,
@@ -153,6 +161,29 @@ fn suggested(settings: &SubscriptionGroupConfig) -> (i64, i64) {
         settings.broker_id,
         settings.which_broker_when_consume_slowly,
     )
+}
+
+/// Stock consumers send a heartbeat only every 30 s, also to a broker that has restarted. A group that has read the queue before need
+/// not wait for that.
+fn filter_before_heartbeat(
+    pulls: &Pulls,
+    config: &BrokerConfig,
+    header: &PullMessageRequest<'_>,
+) -> Option<PullFilter> {
+    let (group, topic) = (header.consumer_group, header.topic);
+    if pulls.clients.is_online(group) {
+        return None;
+    }
+    pulls.offsets.get(group, topic, header.queue_id)?;
+    if header.expression_type != Some(TYPE_SQL92) {
+        // Clients compare tags themselves, because a broker compares only their hashes.
+        return Some(PullFilter::All);
+    }
+    let is_current =
+        pulls.registered_filters.get(topic, group)?.client_version >= header.sub_version;
+    let selector = pulls.registered_filters.selector(topic, group)?;
+    (is_current && check_expression_type(TYPE_SQL92, config).is_ok())
+        .then_some(PullFilter::Sql(selector))
 }
 
 /// The filter that the group's heartbeats named.

@@ -54,6 +54,10 @@ fn frame() -> impl Strategy<Value = Frame> {
     let master_log =
         (any::<[i64; 3]>(), epochs()).prop_map(|([first, end, newest_epoch], epochs)| {
             Frame::MasterLog(MasterLog {
+                terms: MasterTerms {
+                    checks_forwarded: end % 2 == 0,
+                    has_short_lease: newest_epoch % 2 == 0,
+                },
                 journaling_role: [
                     None,
                     Some(BrokerRole::AsyncMaster),

@@ -339,6 +339,16 @@ impl Slaves {
         true
     }
 
+    /// Since when this master lacks a lease, or enough members in sync.
+    pub(crate) fn shut_since(&self) -> Option<Instant> {
+        self.state.lock().set.shut_since
+    }
+
+    /// [`Slaves::pass`] has to be called within this time, so that no message is taken without a lease.
+    pub(crate) fn lease_left(&self) -> Duration {
+        self.state.lock().set.lease_left().unwrap_or(Duration::MAX)
+    }
+
     /// Applies the current settings and removes lagging slaves from the in-sync set.
     pub(crate) fn pass(&self, keys: &BrokerConfig) {
         self.change_set(|state| state.set.configure(keys));

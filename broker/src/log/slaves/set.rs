@@ -38,8 +38,8 @@ pub(crate) struct Set {
     leases: HashMap<i64, Duration>,
     /// What consumers see is limited to this.
     limit: Option<i64>,
-    /// Producers are refused.
-    is_shut: bool,
+    /// Since when producers are refused.
+    pub(super) shut_since: Option<Instant>,
     passed: Duration,
     looked: Option<Instant>,
 }
@@ -169,8 +169,8 @@ impl Set {
             self.limit = limit;
         }
         let reason = self.why_shut();
-        if self.is_shut != reason.is_some() {
-            self.is_shut = reason.is_some();
+        if self.shut_since.is_some() != reason.is_some() {
+            self.shut_since = reason.is_some().then(Instant::now);
             let refusal = reason.map(|reason| Refusal {
                 path: self.root.clone(),
                 reason,
@@ -183,7 +183,7 @@ impl Set {
     /// Why no messages are accepted.
     fn why_shut(&self) -> Option<String> {
         let now = boot_time();
-        let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until < now);
+        let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until <= now);
         if self.role.is_some()
             && let Some(id) = self.in_sync.may_take_over().find(is_silent)
         {
@@ -206,6 +206,16 @@ impl Set {
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
         self.leases
             .insert(member.broker_id, sent + relied_on(self.lease));
+    }
+
+    /// The time until the first of the running leases ends.
+    pub(super) fn lease_left(&self) -> Option<Duration> {
+        let now = boot_time();
+        self.leases
+            .values()
+            .filter(|until| **until > now)
+            .map(|until| *until - now)
+            .min()
     }
 
     pub(crate) fn in_sync(&mut self) -> &mut InSync {

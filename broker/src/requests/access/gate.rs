@@ -6,6 +6,7 @@ use bytes::Bytes;
 use minimq_common::acl::internal::{Ask, Rights, asks_of, rights_in_fields};
 use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
+use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller};
@@ -13,6 +14,7 @@ use minimq_protocol::internal::PROBE_FIELD;
 use minimq_protocol::internal::request_traits::Trait;
 
 use crate::base::Refusal;
+use crate::requests::context::of_client;
 use crate::services::Broker;
 
 use super::messages;
@@ -43,6 +45,24 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         return Ok(Rights::UNLIMITED);
     };
     let code = command.code;
+    let checked = Request {
+        code,
+        fields: || command.ext.iter(),
+        body: &command.body,
+        peer,
+    };
+    if let Some((client, request)) = of_client(command) {
+        if control
+            .identify(&checked)
+            .is_ok_and(|slave| Rights::of(control, slave).is_admin())
+        {
+            return check(broker, client, &request);
+        }
+        // A slave without an account has left the client's signature in place. Its word about the address does not count.
+        if request.ext.get(ACCESS_KEY) == command.ext.get(ACCESS_KEY) {
+            return check(broker, peer, &request);
+        }
+    }
     // A proxy has no account, so its probes would fill the audit log.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
         return Err(not_supported(code));
@@ -62,12 +82,6 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         }
         caller
     } else {
-        let checked = Request {
-            code,
-            fields: || command.ext.iter(),
-            body: &command.body,
-            peer,
-        };
         if is_send && control.authorize(&checked, named()).is_ok() {
             return Ok(Rights::UNLIMITED);
         }

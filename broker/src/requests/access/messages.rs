@@ -122,7 +122,9 @@ fn read(broker: &Broker, command: &Command, at: i64) -> Result<MessageView, Refu
 
 /// A former master may have passed the send on, and has yet to copy the message from its successor.
 fn wait_for_copy(broker: &Broker, at: i64) {
-    if broker.forwarding.open_since().is_some() {
+    if broker.forwarding.open_since().is_some()
+        || broker.config.get().is_slave() && broker.role.is_elected()
+    {
         wait_for_dispatch(broker, at);
     }
 }

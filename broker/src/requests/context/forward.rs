@@ -1,16 +1,15 @@
 //! A former master passes requests on to its successor. Stock clients ask for routes only every 30 s, and would fail until then.
-//! While the handover lasts, it holds their requests.
+//! While the handover lasts, it holds their requests. In an elected set every slave does so, also after a restart.
 
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::FOR_ACCOUNT;
 use minimq_protocol::internal::request_traits::Trait;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_remoting::{Answers, Connection};
 
+use super::client_fields::{Signing, for_master};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
@@ -41,7 +40,8 @@ impl Forwarded {
     /// handover is refused: that is how a script sees that the handover is complete.
     pub(crate) fn is_open(&self, broker: &Broker) -> bool {
         let is_meant = |since| self.opened <= since || broker.role.is_elected();
-        broker.forwarding.open_since().is_some_and(is_meant) && !broker.stopping.is_cancelled()
+        (broker.forwarding.open_since().is_some_and(is_meant) || is_elected_slave(broker))
+            && !broker.stopping.is_cancelled()
     }
 
     pub(crate) fn push(&mut self, request: Command) {
@@ -64,11 +64,14 @@ impl Forwarded {
         let mut left = std::mem::take(&mut self.requests);
         // Two former masters must not pass a request back and forth.
         let again: Vec<Command> = left
-            .extract_if(.., |request| request.ext.contains(FORWARDED))
+            .extract_if(.., |request| was_forwarded(request))
             .collect();
         let since = broker.forwarding.last_since();
         let hold = broker.timings.hold;
-        let until = (boot_time() + hold).min(since + hold * HOLDS_PER_HANDOVER);
+        let mut until = boot_time() + hold;
+        if !is_elected_slave(broker) {
+            until = until.min(since + hold * HOLDS_PER_HANDOVER);
+        }
         while !left.is_empty() {
             let is_last = boot_time() >= until || broker.stopping.is_cancelled();
             if let Some(master) = master_of(broker).await {
@@ -77,8 +80,12 @@ impl Forwarded {
                 } else {
                     count_up_to_removal(&left)
                 });
-                left = call_all((&master, broker.account.is_some()), left, is_last, answers).await;
-                broker.forwarding.note_use();
+                let signing = Signing {
+                    has_account: broker.account.is_some(),
+                    master_knows_fields: broker.master.checking_address().is_some(),
+                };
+                left = call_all(&master, signing, left, is_last, answers).await;
+                broker.forwarding.note_use_before(Duration::ZERO);
                 let is_through = left.is_empty();
                 left.extend(later);
                 if is_through {
@@ -90,17 +97,21 @@ impl Forwarded {
             }
             tokio::time::sleep(RETRY).await;
         }
-        let refusal = Refusal::unavailable(
-            RefusalKind::NotMaster,
-            "Another broker becomes master in the place of this one",
-        );
         left.extend(again);
-        for request in left.extract_if(.., |request| !is_offset_query(request)) {
-            answers.answers_to(request.code);
-            answers.answer(request.id(), refusal.to_answer(request.id()));
-        }
+        refuse(
+            left.extract_if(.., |request| !is_offset_query(request)),
+            answers,
+        );
         left
     }
+}
+
+/// Whether this is a slave whose elected master takes its requests, or is expected to soon.
+fn is_elected_slave(broker: &Broker) -> bool {
+    broker.config.get().is_slave()
+        && broker.role.is_elected()
+        && !broker.master.trusts_slaves()
+        && broker.master.time_away() < broker.timings.hold * HOLDS_PER_HANDOVER
 }
 
 /// How many requests may be passed on together. If a recall had to be tried again, it would undo the sends behind it.
@@ -109,6 +120,26 @@ fn count_up_to_removal(requests: &[Command]) -> usize {
         .iter()
         .position(|request| Trait::RemovesMessages.applies_to(request.code));
     removal.map_or(requests.len(), |at| at + 1)
+}
+
+fn refuse(requests: impl Iterator<Item = Command>, answers: &mut Answers<'_>) {
+    let refusal = Refusal::unavailable(
+        RefusalKind::NotMaster,
+        "Another broker becomes master in the place of this one",
+    );
+    for request in requests {
+        answers.answers_to(request.code);
+        answers.answer(request.id(), refusal.to_answer(request.id()));
+    }
+}
+
+/// The field is empty, so `contains` would not find it in a binary header.
+fn was_forwarded(request: &Command) -> bool {
+    request.ext.iter().any(|(key, _)| key == FORWARDED)
+}
+
+fn is_send(request: &Command) -> bool {
+    !Trait::Forwarded.applies_to(request.code)
 }
 
 fn is_offset_query(request: &Command) -> bool {
@@ -121,7 +152,9 @@ async fn master_of(broker: &Broker) -> Option<Connection> {
         broker.config.get().is_slave(),
         broker.forwarding.open_since(),
     ) {
-        (true, _) => broker.master.places()?.clients,
+        (true, Some(_)) => broker.master.places()?.clients,
+        // The users of a slave may be out of date.
+        (true, None) => broker.master.checking_address()?,
         (false, None) => broker.identity.address.clone(),
         (false, Some(_)) => return None,
     };
@@ -133,25 +166,14 @@ async fn master_of(broker: &Broker) -> Option<Connection> {
 
 /// Returns the requests that the master has not taken yet.
 async fn call_all(
-    (master, has_account): (&Connection, bool),
+    master: &Connection,
+    signing: Signing,
     requests: Vec<Command>,
     is_last: bool,
     answers: &mut Answers<'_>,
 ) -> Vec<Command> {
-    let call = |request: &Command| {
-        // A signature covers the values of all fields, so an empty one leaves the client's valid. A broker with an account has
-        // checked that signature, and signs in its place.
-        let mut passed = request.clone().with_ext(FORWARDED, "");
-        if has_account {
-            for field in [ACCESS_KEY, SIGNATURE, SECURITY_TOKEN, FOR_ACCOUNT] {
-                passed.ext.remove(field);
-            }
-            if let Some(account) = request.ext.get(ACCESS_KEY) {
-                passed.ext.push(FOR_ACCOUNT, account);
-            }
-        }
-        master.start_call(passed, ANSWER)
-    };
+    let peer = answers.connection().peer().ip().to_canonical();
+    let call = |request| master.start_call(for_master(request, peer, signing), ANSWER);
     let calls: Vec<_> = requests.iter().map(call).collect();
     let mut left = Vec::new();
     for (request, call) in requests.into_iter().zip(calls) {
@@ -182,6 +204,10 @@ async fn call_all(
         if is_left {
             left.push(request);
             continue;
+        }
+        if is_send(&request) {
+            // A retry would be stored behind this one.
+            refuse(left.extract_if(.., |earlier| is_send(earlier)), answers);
         }
         answers.answers_to(request.code);
         answers.answer(request.id(), answer.with_ext(FORWARDED, "true"));

@@ -2,6 +2,7 @@
 
 mod admitted;
 mod audit;
+mod client_fields;
 mod collected;
 mod forward;
 mod lanes;
@@ -24,6 +25,7 @@ use crate::log::PendingChange;
 use crate::services::Broker;
 
 pub(crate) use admitted::Admitted;
+pub(crate) use client_fields::of_client;
 pub(crate) use collected::{Planned, SendRequest, StoreBuffers};
 pub(crate) use lanes::Lanes;
 pub(crate) use removal::Removal;

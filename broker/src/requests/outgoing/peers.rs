@@ -24,12 +24,14 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::{ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD};
 use minimq_remoting::Client;
 use minimq_remoting::internal::NameServers;
 use tokio::net::TcpStream;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportExtras,
+    Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 
@@ -150,13 +152,16 @@ impl Peers for RemotePeers {
         &self,
         server: Target<'_>,
         header: &RegisterBrokerRequest<'_>,
-        master_epoch: Option<i64>,
+        extras: RegistrationExtras<'_>,
         topics: Bytes,
     ) -> Call<Registered> {
         let mut request = Command::request_with(request::REGISTER_BROKER, header)
             .with_ext(TAKES_PARTS, "?")
             .with_body(topics);
-        if let Some(epoch) = master_epoch {
+        if let Some(address) = extras.master_address {
+            request.ext.push(MASTER_ADDRESS_FIELD, address);
+        }
+        if let Some(epoch) = extras.master_epoch {
             request = request.with_ext(MASTER_EPOCH, &epoch.to_string());
         }
         let cluster = header.cluster_name.to_owned();
@@ -306,10 +311,13 @@ impl Peers for RemotePeers {
         &self,
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        cannot_write: bool,
+        extras: ReportExtras,
     ) -> Call<Option<ReportMemberResponse<'static>>> {
         let mut request = Command::request_with(request::REPORT_MEMBER, report);
-        if cannot_write {
+        if let Some(ms) = extras.allowed_silence_ms {
+            request.ext.push(ALLOWED_SILENCE_FIELD, &ms.to_string());
+        }
+        if extras.cannot_write {
             request.ext.push(CANNOT_WRITE, "true");
         }
         self.call(server, request, |answer| {

@@ -1,6 +1,7 @@
 //! All sends of one read are stored under one hold of the append lock and answered together.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
@@ -104,6 +105,9 @@ pub(crate) async fn append_collected(
     } = session;
     if !collected.lanes.is_empty() {
         Box::pin(collected.lanes.drain(broker)).await;
+    }
+    if broker.role.is_quick && broker.store.log_store().gate().check().is_err() {
+        Box::pin(wait_for_slaves(broker)).await;
     }
     let mut requests = std::mem::take(&mut collected.requests);
     let config = broker.config.to_arc();
@@ -242,6 +246,19 @@ pub(crate) async fn append_collected(
     timer.stage();
 }
 
+/// A short lease ends with any stall, and a new master lacks its slaves for a moment. Sends wait for that, but not through a long outage.
+async fn wait_for_slaves(broker: &Broker) {
+    let Some(since) = broker.slaves.shut_since() else {
+        return;
+    };
+    while since.elapsed() < broker.timings.hold
+        && broker.slaves.shut_since().is_some()
+        && !broker.stopping.is_cancelled()
+    {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Stores and answers one send that has passed the quotas, outside the task of its connection.
 pub(super) async fn append_alone(
     broker: &Arc<Broker>,
@@ -374,7 +391,7 @@ struct WaitingAnswers {
 impl WaitingAnswers {
     fn answer_after(self, wait: Wait, broker: &Arc<Broker>) {
         match wait {
-            Wait::NewTopic => _ = spawn(self.for_topics(broker.clone())),
+            Wait::NewTopic => spawn(self.for_topics(broker.clone())),
             Wait::Durability => self.until_durable(broker),
             Wait::Nothing => self.answer(&broker.config.get(), Ok(response::SUCCESS)),
         }
@@ -392,7 +409,7 @@ impl WaitingAnswers {
         broker
             .log
             .when_durable(self.end, self.awaited, |log, waited| {
-                self.answer(&log.config(), waited)
+                self.answer(&log.config(), log.for_producer(waited))
             });
     }
 

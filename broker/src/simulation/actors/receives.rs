@@ -160,10 +160,11 @@ impl Client {
             ..Default::default()
         };
         let (begun_ms, purged_below) = (now_ms(), self.purged_below(topic));
+        let stalled_before = self.stalled_ms();
         let answer = self
             .call(consumer.signed(Command::request_with(request::POP_MESSAGE, &header)))
             .await;
-        let late_ms = now_ms() - begun_ms - header.poll_time;
+        let late_ms = now_ms() - begun_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
             late_ms
                 <= if group == ORDERED && consumer.sdk_client.is_none() {

@@ -1,0 +1,65 @@
+//! A slave signs the requests that it passes on. It adds the client's address and signature, so that the master checks the client.
+
+use std::net::IpAddr;
+
+use minimq_protocol::Command;
+use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::header::FOR_ACCOUNT;
+use minimq_protocol::refusal::FORWARDED;
+
+const CLIENT_ADDRESS: &str = "clientAddress";
+/// The client's field, and the one that carries its value to the master.
+const CARRIED: [(&str, &str); 4] = [
+    (ACCESS_KEY, "clientAccessKey"),
+    (FOR_ACCOUNT, "clientForAccount"),
+    (SIGNATURE, "clientSignature"),
+    (SECURITY_TOKEN, "clientSecurityToken"),
+];
+
+/// How this broker and its master tell who has sent a request.
+#[derive(Clone, Copy)]
+pub(super) struct Signing {
+    /// This broker signs in the client's place.
+    pub(super) has_account: bool,
+    /// The master removes the added fields before it checks a signature.
+    pub(super) master_knows_fields: bool,
+}
+
+pub(super) fn for_master(request: &Command, client: IpAddr, signing: Signing) -> Command {
+    // A signature covers the values of all fields, so an empty one leaves the client's valid.
+    let mut passed = request.clone().with_ext(FORWARDED, "");
+    passed.ext.remove(CLIENT_ADDRESS);
+    if !signing.has_account && !signing.master_knows_fields {
+        return passed;
+    }
+    passed.ext.push(CLIENT_ADDRESS, &client.to_string());
+    for (own, carrier) in CARRIED {
+        passed.ext.remove(carrier);
+        if let Some(value) = request.ext.get(own) {
+            passed.ext.push(carrier, value);
+        }
+        if signing.has_account {
+            passed.ext.remove(own);
+        }
+    }
+    if let Some(account) = request.ext.get(ACCESS_KEY).filter(|_| signing.has_account) {
+        // Its quota applies.
+        passed.ext.push(FOR_ACCOUNT, account);
+    }
+    passed
+}
+
+/// The client's address and request, if a slave has passed it on.
+pub(crate) fn of_client(passed: &Command) -> Option<(IpAddr, Command)> {
+    let client = passed.ext.get(CLIENT_ADDRESS)?.parse().ok()?;
+    let mut request = passed.clone();
+    request.ext.remove(CLIENT_ADDRESS);
+    for (own, carrier) in CARRIED {
+        request.ext.remove(own);
+        request.ext.remove(carrier);
+        if let Some(value) = passed.ext.get(carrier) {
+            request.ext.push(own, value);
+        }
+    }
+    Some((client, request))
+}

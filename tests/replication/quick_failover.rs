@@ -1,0 +1,307 @@
+//! What a client sees that keeps the address of its first master, as stock clients do for 30 s.
+
+use minimq_protocol::body::{ConsumerIdList, TopicRouteData};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    PullMessageRequest, SendMessageRequest, SendMessageRequestV2, SendMessageResponse,
+};
+use minimq_protocol::refusal::{FORWARDED, RefusalKind};
+use minimq_protocol::{Command, Language, SerializeType};
+use minimq_testkit::{Program, Signal, ports};
+use serde_json::json;
+
+use super::WAIT;
+use super::tls::{connect, exchange, get};
+use crate::broker_process::Wire;
+use crate::processes::{Account, Setup, TestCluster};
+
+fn set_of_three() -> Setup {
+    Setup::sets("a")
+        .slaves(2)
+        .elections()
+        .keys(["minInSyncReplicas=2"])
+}
+
+fn start(setup: Setup) -> TestCluster {
+    let cluster = setup.start_without_catalog();
+    wait_for_all_members(&cluster);
+    cluster.ok("topic create T --queues 1");
+    cluster
+}
+
+fn wait_for_all_members(cluster: &TestCluster) {
+    WAIT.until("three members are in sync", || {
+        cluster
+            .run("getSyncStateSet -b broker-a")
+            .out
+            .contains("#SyncStateSetNums\t3")
+    });
+}
+
+/// Returns the name of the killed master, which is a slave now.
+fn crash_and_restart_master(cluster: &mut TestCluster) -> String {
+    let old = cluster.master("a");
+    cluster.kill(&old);
+    cluster.master("a");
+    cluster.start(&old);
+    wait_for_all_members(cluster);
+    old
+}
+
+fn master_in_route(cluster: &TestCluster, language: Language) -> Option<String> {
+    let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "T");
+    request.language = language;
+    let mut route = TopicRouteData::from_json(&cluster.call("n0", request).body).unwrap();
+    route.broker_datas[0].broker_addrs.remove(&0)
+}
+
+fn slave_of(cluster: &TestCluster) -> &'static str {
+    if cluster.master("a") == "a1" {
+        "a2"
+    } else {
+        "a1"
+    }
+}
+
+fn send(topic: &str, body: &'static str) -> Command {
+    let header = SendMessageRequest {
+        producer_group: "P",
+        topic,
+        default_topic: "TBW102",
+        ..SendMessageRequest::default()
+    };
+    Command::request_with(request::SEND_MESSAGE_V2, &SendMessageRequestV2(header)).with_body(body)
+}
+
+#[track_caller]
+fn assert_code(answer: &Command, code: i32) {
+    assert_eq!(answer.code, code, "{}", answer.remark());
+}
+
+#[test]
+fn a_restarted_master_forwards_sends_in_order_and_serves_pulls_before_a_heartbeat() {
+    let mut cluster = start(set_of_three());
+    assert_code(
+        &cluster.call(&cluster.master("a"), send("T", "first")),
+        response::SUCCESS,
+    );
+    cluster.ok("topic consume T -g G --max 1 --idle 0");
+    let old = crash_and_restart_master(&mut cluster);
+
+    let mut wire = Wire::connect(cluster.addr(&old)).unwrap();
+    for number in 1..=100 {
+        wire.send(number, 0, number.to_string()).unwrap();
+    }
+    for _ in 1..=100 {
+        let answer = wire.next().unwrap();
+        assert_code(&answer, response::SUCCESS);
+        assert_eq!(
+            answer
+                .header::<SendMessageResponse<'_>>()
+                .unwrap()
+                .queue_offset,
+            i64::from(answer.opaque)
+        );
+    }
+
+    for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
+        let mut from_slave = send("T", "no second hop").with_ext(FORWARDED, "");
+        from_slave.serialize = serialize;
+        assert_code(&wire.call(&from_slave), response::SERVICE_NOT_AVAILABLE);
+    }
+
+    let mut pull = |consumer_group| {
+        let header = PullMessageRequest {
+            consumer_group,
+            topic: "T",
+            max_msg_nums: 1,
+            ..PullMessageRequest::default()
+        };
+        wire.call(&Command::request_with(request::PULL_MESSAGE, &header))
+    };
+    assert_code(&pull("G"), response::SUCCESS);
+    assert_ne!(pull("Unknown").code, response::SUCCESS);
+}
+
+#[test]
+fn a_forwarded_send_needs_the_rights_and_the_quota_of_its_client() {
+    let app = Account {
+        name: "app",
+        secret: "secret-of-app",
+    };
+    let cluster = start(set_of_three().users());
+    cluster.ok("topic create Other --queues 1");
+    cluster.ok("user create app -p secret-of-app");
+    cluster.ok("createAcl -c DefaultCluster -s User:app -r Topic:T -a Pub -d Allow");
+    let slave = slave_of(&cluster);
+    WAIT.until("the slave forwards", || {
+        cluster.call_as(app, slave, send("T", "allowed")).code == response::SUCCESS
+    });
+    let is_denied = |answer: Command| answer.code == response::NO_PERMISSION;
+    assert!(is_denied(cluster.call_as(
+        app,
+        slave,
+        send("Other", "denied")
+    )));
+
+    // This is what a slave with an outdated password of the client would send, under an account that has all rights.
+    let outdated = send("T", "denied")
+        .with_ext("clientAddress", "127.0.0.1")
+        .with_ext("clientAccessKey", "app")
+        .with_ext("clientSignature", "b2xk");
+    assert!(is_denied(cluster.call(&cluster.master("a"), outdated)));
+
+    cluster.ok("updateAccountQuota -c DefaultCluster -u app -a +send.rate=1");
+    std::thread::scope(|scope| {
+        let sends = Vec::from_iter(
+            (0..10).map(|_| scope.spawn(|| cluster.call_as(app, slave, send("T", "many")))),
+        );
+        assert!(
+            sends
+                .into_iter()
+                .any(|sent| RefusalKind::of(&sent.join().unwrap()) == Some(RefusalKind::Quota))
+        );
+    });
+}
+
+#[test]
+fn no_send_fails_at_a_master_that_gets_sigterm() {
+    let mut cluster = start(set_of_three());
+    let old = cluster.master("a");
+    let mut wire = Wire::connect(cluster.addr(&old)).unwrap();
+    let mut send_one = || assert_code(&wire.call(&send("T", "steady")), response::SUCCESS);
+    send_one();
+    cluster.program(&old).signal(Signal::TERM);
+    WAIT.until("another member is master", || {
+        send_one();
+        cluster.master("a") != old
+    });
+    (0..100).for_each(|_| send_one());
+    assert!(cluster.program(&old).wait().success());
+}
+
+#[test]
+fn a_crash_resets_connections_and_leaves_the_go_client_no_route_without_a_master() {
+    let mut cluster = start(set_of_three());
+    let old = cluster.master("a");
+    let mut wire = Wire::connect(cluster.addr(&old)).unwrap();
+    assert_code(&wire.call(&send("T", "first")), response::SUCCESS);
+    cluster.kill(&old);
+    assert_eq!(
+        wire.next().unwrap_err().kind(),
+        std::io::ErrorKind::ConnectionReset
+    );
+    WAIT.until("another member is master", || {
+        assert!(master_in_route(&cluster, Language::Go).is_some());
+        master_in_route(&cluster, Language::Rust).is_some_and(|master| master != cluster.addr(&old))
+    });
+}
+
+#[test]
+fn no_send_fails_when_a_slave_crashes() {
+    let mut cluster = start(set_of_three());
+    let master = cluster.master("a");
+    cluster.kill(slave_of(&cluster));
+    assert_code(
+        &cluster.call(&master, send("T", "steady")),
+        response::SUCCESS,
+    );
+}
+
+#[test]
+fn a_send_that_no_slave_confirms_gets_a_code_that_stock_producers_retry() {
+    let mut cluster = start(set_of_three());
+    let master = cluster.master("a");
+    for other in ["n0", "a", "a1", "a2"]
+        .into_iter()
+        .filter(|name| *name != master)
+    {
+        cluster.program(other).signal(Signal::STOP);
+    }
+    // A signal takes effect a moment later.
+    let answer = WAIT.until("a send is not confirmed", || {
+        Some(cluster.call(&master, send("T", "alone")))
+            .filter(|answer| answer.code != response::SUCCESS)
+    });
+    assert_code(&answer, response::SERVICE_NOT_AVAILABLE);
+}
+
+#[test]
+fn stock_clients_get_the_address_of_the_balancer_and_it_finds_the_master() {
+    let balancer = ports::unused_address().to_string();
+    let mut cluster = start(set_of_three().keys([format!("masterAddress={balancer}")]));
+
+    let master = cluster.master("a");
+    assert_eq!(master_in_route(&cluster, Language::Java).unwrap(), balancer);
+    assert_eq!(
+        master_in_route(&cluster, Language::Rust).unwrap(),
+        cluster.addr(&master)
+    );
+
+    let consumer = json!({ "groupName": "G", "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING", "consumeFromWhere": "CONSUME_FROM_LAST_OFFSET", "subscriptionDataSet": [] });
+    let heartbeat = Command::request(request::HEART_BEAT)
+        .with_body(json!({ "clientID": "twice", "consumerDataSet": [consumer] }).to_string());
+    let mut wires = [(); 2].map(|()| Wire::connect(cluster.addr(&master)).unwrap());
+    for wire in &mut wires {
+        let mut answer = wire.call(&heartbeat);
+        while answer.code == request::NOTIFY_CONSUMER_IDS_CHANGED {
+            answer = wire.next().unwrap();
+        }
+        assert_code(&answer, response::SUCCESS);
+    }
+    let members = cluster.call(
+        &master,
+        Command::request(request::GET_CONSUMER_LIST_BY_GROUP).with_ext("consumerGroup", "G"),
+    );
+    assert_eq!(
+        ConsumerIdList::from_json(&members.body)
+            .unwrap()
+            .consumer_id_list,
+        ["twice"]
+    );
+
+    let port = ports::free(1);
+    let masterz = || exchange(connect(port), &get("/masterz"));
+    cluster.set_keys(&master, [format!("metricsPromExporterPort={port}")]);
+    crash_and_restart_master(&mut cluster);
+    assert!(masterz().starts_with(b"HTTP/1.1 503"));
+    cluster.ok(&format!("electMaster -b {} --yes", cluster.addr(&master)));
+    WAIT.until("the balancer would choose it", || {
+        masterz().starts_with(b"HTTP/1.1 200")
+    });
+}
+
+#[test]
+fn consume_and_tail_go_on_through_a_failover() {
+    let mut cluster = start(set_of_three());
+    let mut readers = ["topic consume T -g G --idle 0", "topic tail T --last 5"]
+        .map(|line| Program::spawn(cluster.command(line)));
+    let mut send_and_read = |cluster: &TestCluster, body| {
+        WAIT.until("the set takes it", || {
+            cluster.call(&cluster.master("a"), send("T", body)).code == response::SUCCESS
+        });
+        for reader in &mut readers {
+            reader.line(body);
+        }
+    };
+    send_and_read(&cluster, "before-the-crash");
+    cluster.kill(&cluster.master("a"));
+    send_and_read(&cluster, "after-the-crash");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn our_producer_loses_at_most_one_send_to_a_silent_master() {
+    let mut cluster = start(set_of_three());
+    let client = cluster.client().await;
+    let producer = client.producer("P").build().await.unwrap();
+    let send = || producer.send(minimq_client::Message::new("T", "steady"));
+    send().await.unwrap();
+    let old = cluster.master("a");
+    cluster.program(&old).signal(Signal::STOP);
+    WAIT.until("another member has taken over", || {
+        let master = cluster.master("a");
+        master != old && cluster.call(&master, self::send("T", "probe")).code == response::SUCCESS
+    });
+    let _may_time_out = send().await;
+    send().await.unwrap();
+}
