@@ -3,7 +3,7 @@
 #
 # A client uses the topic of its option `topic` as long as the file `while` exists; then it must have consumed all that was acknowledged
 # to it. For each message it appends a line to the file `journal`: `sending` or `consuming`, the port of the master that stored it, and
-# the time in ms.
+# the time in ms. A send that fails has a line `failed 0 TIME`.
 
 now_ms() { date +%s%3N; }
 admin() { "$bin/mqadmin" "$@" -n "$namesrv" 2>&1; }

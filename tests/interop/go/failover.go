@@ -41,6 +41,8 @@ func failover(c *checks) {
 			if result, err := p.SendSync(background, message(topic, "", body)); err == nil && result.Status == primitive.SendOK {
 				acked = append(acked, body)
 				note("sending", value(primitive.UnmarshalMsgID([]byte(result.OffsetMsgID))).Port)
+			} else {
+				note("failed", 0)
 			}
 		}
 		await(fmt.Sprintf("all %d acknowledged messages consumed", len(acked)), 120, func() bool {

@@ -54,6 +54,7 @@ final class Failover {
                     note(journal, "sending", MessageDecoder.decodeMessageId(result.getOffsetMsgId()).getAddress());
                 } catch (MQClientException | MQBrokerException | RemotingException e) {
                     // The master is away; the next attempt has a body of its own.
+                    journal.println("failed 0 " + System.currentTimeMillis());
                 }
             }
             await("all " + acked.size() + " acknowledged messages consumed", 120, () -> consumed.containsAll(acked));
