@@ -21,7 +21,6 @@ use super::{batcher, keyed, lanes, request_reply, transaction};
 use crate::core::ProducerMember;
 use crate::error::{Error, Result};
 use crate::figures::ProducerFigures;
-use crate::hooks::SendHook;
 use crate::message::Message;
 
 /// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All methods take

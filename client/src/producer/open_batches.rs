@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use bytes::BytesMut;
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;

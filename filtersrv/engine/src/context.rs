@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use wasmtime::AsContextMut;
-
 use crate::explained::describe_code;
 
 /// The subscription that a filter belongs to. The filter can read each part.

@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use sha2::Digest;
 use wasmtime::{Config, Linker, Module};
 
 use crate::abi;

@@ -6,7 +6,6 @@
 use super::recent_answers::{Answer, AtProxy, PASSING_MS, Place};
 use crate::state::{Run, Step};
 
-use super::connection::ConsumerConnection;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
