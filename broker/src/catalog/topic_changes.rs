@@ -216,12 +216,12 @@ impl Catalog {
         let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
         let own = entry.sets.get(&self.identity.name);
         if wanted.write_queue_nums == 0
-            && own.is_some_and(|own| own.perm != wanted.perm)
+            && own.is_some_and(|own| own.perm != wanted.perm || own.write > 0)
             && (entry.resize.is_some() || entry.sets.keys().any(is_draining))
         {
             let (name, perm) = (&wanted.topic_name, wanted.perm);
             return Err(Refusal::error(format!(
-                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`"
+                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`, or `mqadmin topic resize` to take queues away"
             )));
         }
         Ok(())

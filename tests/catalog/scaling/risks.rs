@@ -201,22 +201,27 @@ fn a_repeated_apply_moves_nothing_and_an_export_leaves_a_drained_set_out() {
     );
 
     // RocketMQ's `updateTopicPerm` takes the counts of the drained set.
-    let fields = [
-        ("topic", "Orders"),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", "4"),
-        ("writeQueueNums", "0"),
-        ("perm", "4"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-    ];
-    let answer = cluster.call(
-        "b",
-        super::request_with(
-            minimq_protocol::code::request::UPDATE_AND_CREATE_TOPIC,
-            &fields,
-        ),
-    );
-    assert!(answer.remark().contains("--set perm=4"), "{answer:?}");
+    for perm in ["4", "6"] {
+        let fields = [
+            ("topic", "Orders"),
+            ("defaultTopic", "TBW102"),
+            ("readQueueNums", "4"),
+            ("writeQueueNums", "0"),
+            ("perm", perm),
+            ("topicFilterType", "SINGLE_TAG"),
+            ("order", "false"),
+        ];
+        let answer = cluster.call(
+            "b",
+            super::request_with(
+                minimq_protocol::code::request::UPDATE_AND_CREATE_TOPIC,
+                &fields,
+            ),
+        );
+        assert!(
+            answer.remark().contains(&format!("--set perm={perm}")),
+            "{answer:?}"
+        );
+    }
     cluster.stores("b", "Orders", 0, &[]);
 }
