@@ -19,8 +19,8 @@ use crate::queries::selection::{Content, Selection};
 use crate::report::{Colour, Report, warn};
 use crate::values::{integer, within};
 
-/// How long a broker may hold a pull.
-const HOLD: Duration = Duration::from_secs(15);
+/// How long a broker may hold a pull. One that hangs is noticed only after that time.
+const HOLD: Duration = Duration::from_secs(2);
 /// Pause after a failed pull.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Limit of the number of queues.
@@ -53,7 +53,7 @@ struct TailArgs {
 
 /// Such as a syntax error in the expression. A broker that changes its role or stops names that kind of refusal.
 fn is_final(error: &Error) -> bool {
-    error.code().is_some() && error.refusal_kind().is_none()
+    matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }
 
 async fn pull(

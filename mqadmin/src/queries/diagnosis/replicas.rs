@@ -98,8 +98,8 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
                     Severity::Error,
                     "no slave",
                     who,
-                    "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are answered with SLAVE_NOT_AVAILABLE",
-                    "start a slave: a broker with the same brokerName, brokerRole=SLAVE and a brokerId above 0",
+                    "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE",
+                    "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE",
                 ));
             }
             continue;
