@@ -40,6 +40,13 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
         cluster.run(&route).status != 0
     });
 
+    let refused = cluster.run("topic resize Orders --queues 3 --route-wait 0s --wait 1s");
+    assert!(
+        refused.status != 0 && !refused.err.contains("paused"),
+        "{refused:?}"
+    );
+    cluster.stores("a", "Orders", 0, &[]);
+
     let name_servers = ["n0", "n1", "n2"];
     for name in name_servers {
         cluster.kill(name);

@@ -26,14 +26,10 @@ pub(super) struct KeyMapping<'m> {
 }
 
 pub(super) async fn order_configs(session: &Session<'_>) -> Result<OrderConfigs, Failure> {
-    // A name server that is down would hold up the pause.
+    // A name server that is down, or gives out no routes, would hold up the pause.
     for server in name_servers(session).await? {
-        ask(
-            session,
-            &server,
-            Command::request(request::GET_BROKER_CLUSTER_INFO),
-        )
-        .await?;
+        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "");
+        ask(session, &server, request).await?;
     }
     Ok(session.cx.admin.list_kv(ORDER_NAMESPACE).await?)
 }
