@@ -252,6 +252,12 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     }
     // Otherwise the queue's files may find no room, and messages are refused for that reason.
     assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+    // A spare file that came later would take the room that the cleaner makes.
+    let spare = std::path::PathBuf::from(format!("/s/commitlog/{:020}", 4 * 16 * 1024));
+    minimq_testkit::wait::until("the spare file", || {
+        disk.content(&spare)
+            .is_some_and(|content| content.len() == 16 * 1024)
+    });
     let used = used_bytes(&disk);
     disk.set_capacity(Some(used * 100 / 93));
     store.cleaner().check_disks();
