@@ -156,7 +156,7 @@ impl Producer {
 
     /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
     /// While a broker is away, keys move to other queues and lose their order, unless the producer has
-    /// [`strict_order`](ProducerBuilder::strict_order).
+    /// [`strict_order`](crate::ProducerBuilder::strict_order).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -211,7 +211,7 @@ impl Producer {
     }
 
     /// Sends messages of one topic in one request. Either all are stored or none. Together they must not exceed the
-    /// size limit of a message: see [`split_batch`].
+    /// size limit of a message: see [`split_batch`](super::split_batch).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -229,7 +229,7 @@ impl Producer {
         self.shared().sends.counted(count, sending).await
     }
 
-    /// Sends a message together with others that are sent at about the same time, see [`ProducerBuilder::batching`].
+    /// Sends a message together with others that are sent at about the same time, see [`batching`](crate::ProducerBuilder::batching).
     /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
     /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
     /// in a batch may be overtaken. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
@@ -253,7 +253,7 @@ impl Producer {
     }
 
     /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
-    /// [`ProducerBuilder::batching`]. Start many sends at a time: those with one key are stored in the order in which their
+    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time: those with one key are stored in the order in which their
     /// futures are first polled. If one fails, those with its key that wait behind it fail with [`Error::EarlierFailed`].
     pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
@@ -270,7 +270,7 @@ impl Producer {
 
     /// Sends a message that consumers see only after [`Transaction::commit`].
     ///
-    /// The producer needs a [`transaction_checker`](ProducerBuilder::transaction_checker), which also decides if this is cancelled.
+    /// The producer needs a [`transaction_checker`](crate::ProducerBuilder::transaction_checker), which also decides if this is cancelled.
     ///
     /// ```no_run
     /// # use minimq_client::*;
