@@ -253,11 +253,7 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     // Otherwise the queue's files may find no room, and messages are refused for that reason.
     assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
     // A spare file that came later would take the room that the cleaner makes.
-    let spare = std::path::PathBuf::from(format!("/s/commitlog/{:020}", 4 * 16 * 1024));
-    minimq_testkit::wait::until("the spare file", || {
-        disk.content(&spare)
-            .is_some_and(|content| content.len() == 16 * 1024)
-    });
+    wait_for_spare_after(&store, 4);
     let used = used_bytes(&disk);
     disk.set_capacity(Some(used * 100 / 93));
     store.cleaner().check_disks();
@@ -274,6 +270,11 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     outcomes.clear();
     store.append_blocking(&[message("t", 0, b"taken", "")], &mut outcomes);
     outcomes[0].as_ref().unwrap();
+}
+
+fn wait_for_spare_after(store: &Store, files: u64) {
+    let made = &store.log_store().counters().files_made;
+    minimq_testkit::wait::until("the spare file", || made.load(Ordering::Relaxed) > files);
 }
 
 fn used_bytes(disk: &SimulatedDisk) -> u64 {
@@ -314,14 +315,7 @@ fn a_filling_disk_warns_first_and_then_loses_only_the_files_above_the_limit() {
     // No file is old enough to expire.
     time.store(0, Ordering::Release);
     store.flush_queues().unwrap();
-    minimq_testkit::wait::until("the spare file", || {
-        store
-            .log_store()
-            .counters()
-            .files_made
-            .load(Ordering::Relaxed)
-            > 4
-    });
+    wait_for_spare_after(&store, 4);
     let used = used_bytes(&disk);
 
     disk.set_capacity(Some(used * 100 / 80));
