@@ -181,6 +181,32 @@ async fn a_lost_commit_is_an_event_and_fails_the_next_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_stops_waiting_for_a_hung_master_when_the_route_names_another() {
+    let fake = Fake::start("broker-a").await;
+    let client = fake.client().await;
+    let builder = client
+        .pull_consumer("G")
+        .subscribe("T", "*")
+        .auto_commit(false);
+    let consumer = builder.start().await.unwrap();
+    fake.deliver("T", &["0"]).await;
+    assert_eq!(consumer.poll(WAIT.0).await.unwrap().len(), 1);
+    let old_master = fake.clone();
+    fake.script(request::UPDATE_CONSUMER_OFFSET, move |commit| {
+        if commit.ext.get("commitOffset") == Some("0") {
+            return Reply::Usual;
+        }
+        old_master.move_away();
+        Reply::Wait
+    });
+    let error = consumer.commit().await.unwrap_err();
+    assert!(
+        error.is_retryable() && error.to_string().contains("became master"),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_caller_of_stop_learns_of_a_lost_commit() {
     let fake = Fake::start("broker-a").await;
     let consumer = with_refused_commits(&fake).await;

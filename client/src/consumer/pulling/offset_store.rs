@@ -9,11 +9,13 @@ use super::offset_file::OffsetFile;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
 use crate::core::Core;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::queue_offsets::store_offset;
 
 /// Time for a request about offsets.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a commit without an answer looks for another master.
+const MASTER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a commit waits until the broker has stored the offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,11 +79,36 @@ impl OffsetStore {
                     .await?;
                 let request = store_offset(group, queue, offset);
                 match kind {
-                    CommitKind::Confirmed => core.call(&addr, request, TIMEOUT).await.map(drop),
+                    CommitKind::Confirmed => tokio::select! {
+                        biased;
+                        answer = core.call(&addr, request, TIMEOUT) => answer.map(drop),
+                        error = until_replaced(core, queue, &addr) => Err(error),
+                    },
                     CommitKind::Oneway => Ok(core.remoting.oneway(&addr, request).await?),
                 }
             }
             Self::File(file) => file.write(queue, offset).await,
+        }
+    }
+}
+
+/// Returns when the route names another master than `addr`. A master that hangs would otherwise hold up the queue's next commit.
+async fn until_replaced(core: &Core, queue: &MessageQueue, addr: &str) -> Error {
+    let begun = tokio::time::Instant::now();
+    loop {
+        tokio::time::sleep(MASTER_CHECK_INTERVAL).await;
+        core.doubt_route(&queue.topic).await;
+        if let Some(master) = core
+            .routes
+            .master(&queue.broker_name)
+            .filter(|master| master != addr)
+        {
+            return Error::Timeout {
+                what: format!(
+                    "{addr} did not confirm the offset of {queue} before {master} became master"
+                ),
+                after: begun.elapsed(),
+            };
         }
     }
 }
