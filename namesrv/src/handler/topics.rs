@@ -12,7 +12,7 @@ use minimq_protocol::header::{
 use minimq_protocol::version::V4_9_4;
 
 use super::{Answered, Patience, Refusal, State, done, log};
-use crate::registry::UnitList;
+use crate::registry::{MASTER_ID, UnitList};
 
 impl State {
     /// Body of answer 105. A plain route allocates only after it has changed.
@@ -41,10 +41,14 @@ impl State {
         }
         let body = self.view.route(header.topic).and_then(|route| {
             absent.retain(|queues| route.queue_of(&queues.broker_name).is_none());
+            let sets = || route.queues().iter().map(|queue| &queue.broker);
             // Our own clients follow a failover at once, and tools need the members.
-            let has_balancers =
-                request.language != Language::Rust && !self.master_addresses.read().is_empty();
-            let needs_master = request.language == Language::Go && self.consensus.is_some();
+            let has_balancers = request.language != Language::Rust && {
+                let addresses = self.master_addresses.read();
+                sets().any(|set| addresses.contains_key(&**set.name()))
+            };
+            let needs_master = request.language == Language::Go
+                && sets().any(|set| !set.members().addrs.contains_key(&MASTER_ID));
             if order.is_none() && absent.is_empty() && !has_balancers && !needs_master {
                 return route.body(flavour);
             }
