@@ -103,7 +103,13 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         started_ms,
     ));
 
-    let lease = if role_files.fails_over_quickly(&keys) {
+    let newest_epoch = store
+        .log_store()
+        .epochs()
+        .map_or(0, |part| part.newest_seen);
+    let master = Arc::new(role_files.master(keys.store.ha_master_address.clone()));
+    let role = Arc::new(Role::new(role_files, &keys, newest_epoch, timings.lease));
+    let lease = if role.is_quick {
         SHORT_LEASE
     } else {
         timings.lease
@@ -128,12 +134,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         archived,
         ..
     } = tables;
-    let newest_epoch = store
-        .log_store()
-        .epochs()
-        .map_or(0, |part| part.newest_seen);
-    let master = Arc::new(role_files.master(keys.store.ha_master_address.clone()));
-    let role = Arc::new(Role::new(role_files, &keys, newest_epoch, timings.lease));
     let forwarding = Arc::new(Forwarding::default());
     let registration = Arc::new(Registration::default());
     let clients = Arc::new(ClientRegistry::default());

@@ -95,7 +95,7 @@ impl Broker {
 
     fn check_risks(&self, problems: &mut ProblemList) {
         problems.add(Warning, Kind::Disk, disk_warning(&self.store));
-        problems.add(Warning, Kind::Replication, self.role.warning());
+        problems.add(Warning, Kind::Replication, self.role.warning(&self.config));
         let tls = self.config.get().client_tls();
         problems.extend(security_warnings(self.access.as_deref(), &tls));
     }

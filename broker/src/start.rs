@@ -155,7 +155,7 @@ impl Broker {
             archive_place,
         };
         let broker = assemble(parts, Others::default());
-        if let Some(warning) = broker.role.warning() {
+        if let Some(warning) = broker.role.warning(&broker.config) {
             tracing::warn!("{warning}");
         }
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);

@@ -7,13 +7,14 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_protocol::{Command, Language, SerializeType};
+use minimq_remoting::{Credentials, RequestSigner};
 use minimq_testkit::{Program, Signal, ports};
 use serde_json::json;
 
 use super::WAIT;
 use super::tls::{connect, exchange, get};
 use crate::broker_process::Wire;
-use crate::processes::{Account, Setup, TestCluster};
+use crate::processes::{Account, OPERATOR, Setup, TestCluster};
 
 fn set_of_three() -> Setup {
     Setup::sets("a")
@@ -165,6 +166,26 @@ fn a_forwarded_send_needs_the_rights_and_the_quota_of_its_client() {
 }
 
 #[test]
+fn a_send_that_a_slave_passes_on_under_the_signature_of_its_client_is_not_audited_as_refused() {
+    let mut cluster = start(set_of_three().users());
+    let master = cluster.master("a");
+    let mut request = send("T", "allowed");
+    Credentials::new(OPERATOR.name, OPERATOR.secret).sign(&mut request);
+    let signature = request.ext.get("Signature").unwrap().to_owned();
+    let passed_on = request
+        .with_ext("clientAddress", "127.0.0.1")
+        .with_ext("clientAccessKey", OPERATOR.name)
+        .with_ext("clientSignature", &signature);
+    let mut wire = Wire::connect(cluster.addr(&master)).unwrap();
+    assert_code(&wire.call(&passed_on), response::SUCCESS);
+
+    assert_code(&wire.call(&send("T", "unsigned")), response::NO_PERMISSION);
+    cluster.program(&master).says("audit: refused user=\"\"");
+    let log = cluster.program(&master).log();
+    assert!(!log.contains("refused user=\"operator\""), "{log}");
+}
+
+#[test]
 fn no_send_fails_at_a_master_that_gets_sigterm() {
     let mut cluster = start(set_of_three());
     let old = cluster.master("a");
@@ -287,6 +308,61 @@ fn consume_and_tail_go_on_through_a_failover() {
     send_and_read(&cluster, "before-the-crash");
     cluster.kill(&cluster.master("a"));
     send_and_read(&cluster, "after-the-crash");
+}
+
+#[test]
+fn tail_outlasts_a_set_that_is_down() {
+    let mut cluster = start(set_of_three());
+    let mut tail = Program::spawn(cluster.command("topic tail T --last 5"));
+    let send_one = |cluster: &TestCluster, body| {
+        WAIT.until("the set takes it", || {
+            cluster.call(&cluster.master("a"), send("T", body)).code == response::SUCCESS
+        });
+    };
+    send_one(&cluster, "before-the-outage");
+    tail.line("before-the-outage");
+    for member in ["a", "a1", "a2"] {
+        cluster.kill(member);
+    }
+    tail.says("mqadmin tail:");
+    for member in ["a", "a1", "a2"] {
+        cluster.start(member);
+    }
+    send_one(&cluster, "after-the-outage");
+    tail.line("after-the-outage");
+}
+
+#[test]
+fn settings_that_would_have_no_effect_in_a_failover_are_named() {
+    let mut cluster = start(set_of_three());
+    let slave = slave_of(&cluster);
+    cluster.stop(slave);
+    cluster.set_keys(slave, ["masterAddress=0.0.0.0:10911"]);
+    assert!(
+        cluster
+            .refused_start(slave)
+            .contains("masterAddress is \"0.0.0.0:10911\": give the address at which clients")
+    );
+
+    cluster.set_keys(
+        slave,
+        [
+            "masterAddress=127.0.0.1:1",
+            "quickFailover=true",
+            "minInSyncReplicas=1",
+        ],
+    );
+    cluster.start(slave);
+    cluster
+        .program(slave)
+        .says("quickFailover=true has no effect");
+    let findings = cluster.run("cluster health").out;
+    for key in ["masterAddress", "minInSyncReplicas"] {
+        assert!(
+            findings.contains(&format!("members differ: {key} of broker-a")),
+            "{findings}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

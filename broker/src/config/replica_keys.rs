@@ -1,6 +1,8 @@
 //! Keys with which RocketMQ 5.x asks for copies. Here `brokerRole` and `minInSyncReplicas` decide, so each is only accepted if
 //! these two give as much.
 
+use std::net::SocketAddr;
+
 use super::{BrokerConfig, BrokerRole};
 
 minimq_common::config! {
@@ -36,6 +38,15 @@ impl BrokerConfig {
                 || address.contains([';', ','])
             {
                 return Err(format!("masterAddress is {address:?}: give one HOST:PORT"));
+            }
+            if address
+                .trim()
+                .parse::<SocketAddr>()
+                .is_ok_and(|address| address.ip().is_unspecified())
+            {
+                return Err(format!(
+                    "masterAddress is {address:?}: give the address at which clients reach the balancer"
+                ));
             }
         }
         let keys = &self.replicas;

@@ -136,13 +136,22 @@ impl Role {
             .await;
     }
 
-    /// Says so if a failover may lose messages that this broker has acknowledged as master.
-    pub(crate) fn warning(&self) -> Option<&'static str> {
+    /// Says so if a failover may lose messages that this broker has acknowledged as master, or takes longer than its keys suggest.
+    pub(crate) fn warning(&self, config: &Config<BrokerConfig>) -> Option<&'static str> {
         let answers_early =
             self.files.is_electable() && self.files.own_kind() == BrokerRole::AsyncMaster;
-        (answers_early && self.is_elected()).then_some(
-            "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied yet: remove that key",
-        )
+        let wants_quick = config.is_given("quickFailover") && config.get().store.quick_failover;
+        if answers_early && self.is_elected() {
+            Some(
+                "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied yet: remove that key",
+            )
+        } else if wants_quick && self.files.is_electable() && !self.is_quick {
+            Some(
+                "quickFailover=true has no effect: start the broker with enableControllerMode=true and minInSyncReplicas=2, or remove that key",
+            )
+        } else {
+            None
+        }
     }
 
     /// Returns when no transition is under way.

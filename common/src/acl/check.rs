@@ -277,7 +277,9 @@ impl AccessControl {
     }
 
     /// The sender of a request, whether it may pass or not.
-    pub(super) fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
         let request = Request {
             code: command.code,
             fields: || command.ext.iter(),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{Ask, Rights, asks_of, rights_in_fields};
+use minimq_common::acl::internal::{Ask, Right, Rights, asks_of, rights_in_fields};
 use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::ACCESS_KEY;
@@ -52,10 +52,8 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         peer,
     };
     if let Some((client, request)) = of_client(command) {
-        if control
-            .identify(&checked)
-            .is_ok_and(|slave| Rights::of(control, slave).is_admin())
-        {
+        // The audit log must not show a refusal if the second check lets the request pass.
+        if control.allows(&control.sender_of(command, peer), Right::ADMIN) {
             return check(broker, client, &request);
         }
         // A slave without an account has left the client's signature in place. Its word about the address does not count.

@@ -16,6 +16,9 @@ use crate::topology::Topology;
 /// `haSlaveFallbehindMax`, where a broker does not tell it.
 const FAR_BEHIND: i64 = 256 << 20;
 
+/// Only the master's values count, so a difference shows only after a failover.
+const FAILOVER_KEYS: [&str; 3] = ["masterAddress", "minInSyncReplicas", "quickFailover"];
+
 /// A broker that answers, with its figures and settings.
 pub(super) struct Told<'p> {
     pub(super) place: &'p Place,
@@ -32,6 +35,40 @@ impl Told<'_> {
     fn set(&self) -> (&str, &str) {
         (&self.place.cluster, &self.place.broker)
     }
+}
+
+/// The [`FAILOVER_KEYS`] in which a member of an elected set differs from its master.
+fn differing_keys(master: &Told<'_>, slave: &Told<'_>) -> Vec<Finding> {
+    let is_elected = |told: &Told<'_>| {
+        told.config
+            .get("enableControllerMode")
+            .is_some_and(|value| value == "true")
+    };
+    // An earlier release does not know all of these keys.
+    let is_comparable =
+        |told: &Told<'_>| is_elected(told) && told.config.contains_key("quickFailover");
+    if !is_comparable(master) || !is_comparable(slave) {
+        return Vec::new();
+    }
+    let differences = FAILOVER_KEYS.into_iter().filter_map(|key| {
+        let [at_master, at_slave] =
+            [master, slave].map(|told| told.config.get(key).filter(|value| !value.is_empty()));
+        (at_master != at_slave).then(|| {
+            let [at_master, at_slave] =
+                [at_master, at_slave].map(|value| value.map_or("not set", String::as_str));
+            finding(
+                Severity::Warning,
+                "members differ",
+                format!(
+                    "{key} of {} is {at_master} at {}, and {at_slave} at {}",
+                    master.place.broker, master.place.addr, slave.place.addr
+                ),
+                "the set would behave differently after a failover",
+                "give all members the same value, and restart them one by one",
+            )
+        })
+    });
+    differences.collect()
 }
 
 /// Finds the sets that have left one cluster or any, and that the name server still remembers.
@@ -80,6 +117,9 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
             "{} ({}) at {}",
             told.place.broker, told.place.id, told.place.addr
         );
+        if told.place.id == 0 {
+            found.extend(others().flat_map(|slave| differing_keys(told, slave)));
+        }
         let trouble = replication.as_ref().and_then(|info| info.trouble.clone());
         if told.place.id == 0 {
             let slaves = replication.map_or(others().count(), |info| info.ha_connection_info.len());
