@@ -1,13 +1,14 @@
 //! Deleted topics stay deleted even if a start builds queues again, and new topics with their names start at offset 0.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, Appended, QueueOffset, Store, StoreConfig, StoreError};
 
-use crate::support::store::{WAIT, append, bodies, dispatched, open, simulated};
+use crate::support::store::{
+    WAIT, append, bodies, dispatched, open, simulated, wait_for_spare_after,
+};
 use crate::support::{message, small_config};
 
 /// Removes all files of a topic's queues, as a power cut can.
@@ -428,11 +429,7 @@ fn cut_while(
     work: impl Fn(&Store) -> Result<(), StoreError>,
 ) -> Option<(SimulatedDisk, QueueOffset)> {
     // The thread that makes the spare file would otherwise cause the send, at the same time as `work` meets the cut.
-    let files = store.log().max_offset().get() as u64 / 16_384 + 2;
-    let made = &store.log_store().counters().files_made;
-    WAIT.until("the spare file is ready", || {
-        made.load(Ordering::Relaxed) == files
-    });
+    wait_for_spare_after(&store, store.log().max_offset().get() as u64 / 16_384 + 1);
     let store = Arc::new(store);
     let results = Arc::new(Mutex::new(Vec::<AppendResult>::new()));
     let (to, kept) = (Arc::downgrade(&store), Arc::clone(&results));

@@ -16,7 +16,7 @@ use minimq_store::{
 use parking_lot::Mutex;
 
 use crate::support::store::{
-    LONG, WAIT, append, dispatched, log_bytes, messages_of, open, simulated,
+    LONG, WAIT, append, dispatched, log_bytes, messages_of, open, simulated, wait_for_spare_after,
 };
 use crate::support::{message, small_config};
 
@@ -457,15 +457,7 @@ fn a_store_on_a_full_disk_uses_the_space_of_the_spare_file_to_close() {
         append(&store, message("t", 0, b"m", "KEYS\u{1}k"));
     }
     dispatched(&store);
-    // The spare file has its name before it has its size.
-    WAIT.until("the spare file is ready", || {
-        store
-            .log_store()
-            .counters()
-            .files_made
-            .load(Ordering::Relaxed)
-            == 2
-    });
+    wait_for_spare_after(&store, 1);
     let used: usize = simulated
         .paths()
         .iter()

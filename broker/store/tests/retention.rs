@@ -10,7 +10,7 @@ use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, QueueOffset, Store, StoreClock, StoreConfig,
 };
 
-use crate::support::store::LONG;
+use crate::support::store::{LONG, wait_for_spare_after};
 use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
@@ -270,11 +270,6 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     outcomes.clear();
     store.append_blocking(&[message("t", 0, b"taken", "")], &mut outcomes);
     outcomes[0].as_ref().unwrap();
-}
-
-fn wait_for_spare_after(store: &Store, files: u64) {
-    let made = &store.log_store().counters().files_made;
-    minimq_testkit::wait::until("the spare file", || made.load(Ordering::Relaxed) > files);
 }
 
 fn used_bytes(disk: &SimulatedDisk) -> u64 {

@@ -1,6 +1,7 @@
 //! Helpers for tests with a whole store: opening it on a simulated disk, writing, and reading as a consumer does.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use minimq_protocol::message::MessageView;
@@ -13,6 +14,14 @@ use minimq_testkit::wait::Within;
 
 /// A time limit that no working test reaches.
 pub const LONG: Duration = Duration::from_secs(60);
+
+/// Waits until the spare file behind so many log files is complete. It has its name before it has its size.
+pub fn wait_for_spare_after(store: &Store, files: u64) {
+    let made = &store.log_store().counters().files_made;
+    WAIT.until("the spare file is ready", || {
+        made.load(Ordering::Relaxed) == files + 1
+    });
+}
 
 pub fn open(config: &StoreConfig, disk: &Arc<dyn Disk>) -> Store {
     Store::open_on(config, Arc::clone(disk), StoreClock::System, |_| {}).unwrap()
