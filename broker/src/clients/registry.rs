@@ -21,7 +21,7 @@ use super::subscription::{ENTRY_BYTES, Subscription};
 
 /// A client without a heartbeat for this time is removed, ms.
 const EXPIRY_MS: i64 = 120_000;
-/// So many topics are remembered in which a member differs from its group.
+/// So many topics are named in which a member differs from its group.
 const MOST_DIFFERING: usize = 16;
 
 /// One client's connection in a group.
@@ -50,7 +50,7 @@ pub struct Member {
 }
 
 /// A topic as one member subscribes it.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberTopic {
     pub(crate) name: String,
     /// A hash of the expression. Neither spaces nor the order of tags change it.
@@ -74,6 +74,10 @@ impl MemberTopic {
 }
 
 impl Member {
+    fn topic(&self, name: &str) -> Option<&MemberTopic> {
+        self.topics.iter().find(|own| own.name == name)
+    }
+
     fn is_behind_proxy(&self) -> bool {
         self.address != self.connection.peer()
     }
@@ -100,8 +104,6 @@ struct ConsumerGroup {
     members: HashMap<u64, Member>,
     /// What the list of topics of each member counts.
     topic_lists: HashMap<u64, Charge>,
-    /// Members whose subscriptions differ from the group's, found at their last heartbeat.
-    mixed: HashMap<u64, Vec<String>>,
     /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
     begun: HashMap<String, BTreeMap<i32, i64>>,
 }
@@ -141,7 +143,7 @@ struct Tables {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The group's members disagree about their subscriptions since now.
+    /// The member is new or subscribes otherwise than before, and the group's members disagree.
     pub mixed: bool,
     /// The same client id is alive on another address.
     pub duplicate_id: bool,
@@ -211,7 +213,12 @@ impl ClientRegistry {
             && group.members.values().any(|other| {
                 other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
+        let is_news = group
+            .members
+            .get(&id)
+            .is_none_or(|before| before.topics != member.topics);
         changed.membership = group.members.insert(id, member).is_none();
+        changed.mixed = is_news && !group.disputed_topics().is_empty();
         group
             .topic_lists
             .insert(id, bytes.charge(topic_list_bytes(data)));
@@ -221,12 +228,6 @@ impl ClientRegistry {
             .iter()
             .map(|one| &one.topic)
             .collect();
-        let differs = differing_topics(group, data, &topics);
-        if differs.is_empty() {
-            group.mixed.remove(&id);
-        } else if group.members.len() > 1 {
-            changed.mixed = group.mixed.insert(id, differs).is_none();
-        }
         for wanted in &data.subscription_data_set {
             match group.subscriptions.get(&wanted.topic) {
                 Some(known) if known.data.sub_version >= wanted.sub_version => {}
@@ -494,22 +495,8 @@ impl ClientRegistry {
     /// How the members of a group differ about a topic, if they do.
     pub(crate) fn mismatch(&self, group: &str, topic: &str) -> Option<Mismatch> {
         let tables = self.tables.read();
-        let filter_of = |member: &Member| {
-            Some(
-                member
-                    .topics
-                    .iter()
-                    .find(|own| own.name == topic)?
-                    .filter_hash,
-            )
-        };
-        let filters: HashSet<_> = tables
-            .consumers
-            .get(group)?
-            .members
-            .values()
-            .map(filter_of)
-            .collect();
+        let members = tables.consumers.get(group)?.members.values();
+        let filters = BTreeSet::from_iter(members.map(|member| member.topic(topic)));
         if filters.iter().flatten().count() > 1 {
             Some(Mismatch::Filters)
         } else {
@@ -520,18 +507,43 @@ impl ClientRegistry {
     /// Groups whose members differ in their subscriptions: group → (client id, topics that differ).
     pub fn mixed(&self) -> BTreeMap<String, Vec<(String, Vec<String>)>> {
         let tables = self.tables.read();
-        let mut mixed = BTreeMap::new();
-        for (name, group) in tables
+        let groups = tables
             .consumers
             .iter()
-            .filter(|(_, group)| !group.mixed.is_empty())
-        {
-            let members = group.mixed.iter().filter_map(|(id, topics)| {
-                Some((group.members.get(id)?.client_id.to_string(), topics.clone()))
-            });
-            mixed.insert(name.clone(), members.collect());
+            .map(|(name, group)| (name.clone(), group.differing_members()));
+        groups.filter(|(_, members)| !members.is_empty()).collect()
+    }
+}
+
+impl ConsumerGroup {
+    /// The topics that not all members subscribe alike.
+    fn disputed_topics(&self) -> BTreeSet<&str> {
+        let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();
+        for member in self.members.values() {
+            for topic in BTreeSet::from_iter(&*member.topics) {
+                *subscribers.entry(topic).or_default() += 1;
+            }
         }
-        mixed
+        subscribers.retain(|_, count| *count < self.members.len());
+        subscribers.into_keys().map(|topic| &*topic.name).collect()
+    }
+
+    /// The client ids that subscribe disputed topics otherwise than the group does now, each with those topics.
+    fn differing_members(&self) -> Vec<(String, Vec<String>)> {
+        let disputed = self.disputed_topics();
+        let members = self.members.values().filter_map(|member| {
+            let differs = |topic: &&&str| {
+                let of_group = self
+                    .subscriptions
+                    .get(**topic)
+                    .map(|known| MemberTopic::of(&known.data));
+                member.topic(topic) != of_group.as_ref()
+            };
+            let topics = disputed.iter().filter(differs).take(MOST_DIFFERING);
+            let topics = Vec::from_iter(topics.map(|&topic| topic.to_owned()));
+            (!topics.is_empty()).then(|| (member.client_id.to_string(), topics))
+        });
+        members.collect()
     }
 }
 
@@ -544,36 +556,6 @@ fn topic_list_bytes(data: &ConsumerData) -> usize {
     subscriptions
         .map(|one| size_of::<MemberTopic>() + one.topic.len())
         .sum()
-}
-
-/// Topics of a heartbeat that the group subscribes otherwise.
-fn differing_topics(
-    group: &ConsumerGroup,
-    data: &ConsumerData,
-    topics: &HashSet<&String>,
-) -> Vec<String> {
-    if group.subscriptions.is_empty() {
-        return Vec::new();
-    }
-    let wanted = &data.subscription_data_set;
-    let changed = wanted
-        .iter()
-        .filter(|s| {
-            group
-                .subscriptions
-                .get(&s.topic)
-                .is_none_or(|known| known.data.sub_string != s.sub_string)
-        })
-        .map(|s| &s.topic);
-    let missing = group
-        .subscriptions
-        .keys()
-        .filter(|topic| !topics.contains(topic));
-    changed
-        .chain(missing)
-        .take(MOST_DIFFERING)
-        .cloned()
-        .collect()
 }
 
 impl Tables {
@@ -636,7 +618,6 @@ impl Tables {
             return false;
         };
         let removed = entry.members.remove(&id).is_some();
-        entry.mixed.remove(&id);
         entry.topic_lists.remove(&id);
         if entry.members.is_empty() {
             self.consumers.remove(group);

@@ -536,6 +536,24 @@ async fn calls_are_passed_on_to_the_named_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_order_of_tags_does_not_mix_a_groups_subscriptions() {
+    let broker = Harness::start(&[]).await;
+    broker.create_topic("T", 1).await;
+    broker.register_consumer("G", "T", ("TAG", "A||B"), 1).await;
+    let (second, _received) = super::support::new_client();
+    let other = super::support::consumer("G", "T", ("TAG", "B || A"), 2);
+    let beat = Command::request(request::HEART_BEAT).with_body(other.to_wire());
+    let answer = second.call(&broker.addr, beat, TIMEOUT).await.unwrap();
+    assert_eq!(answer.code, 0);
+    let answer = broker
+        .call(Command::request(request::GET_MIXED_SUBSCRIPTIONS))
+        .await;
+    let mixed = MixedSubscriptions::from_json(&answer.body).unwrap();
+    assert!(mixed.groups.is_empty(), "{mixed:?}");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_own_requests_show_what_the_broker_knows() {
     let broker = Harness::start(&[]).await;
     broker.create_topic("T", 1).await;
