@@ -45,26 +45,12 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
         });
     }
     cx.slow(command, move |broker, request| {
-        let mut answer = success(request);
-        if broker.catalog.governs() {
-            let (broker, own) = (broker.clone(), request.clone());
-            return Ok(PendingResponse::deferred(request, async move {
-                let change = ClientChange {
-                    broker: &broker,
-                    request: &own,
-                    address,
-                };
-                let pending = change.make_in_catalog(&mut answer).await?;
-                Ok(PendingResponse::after(pending, answer))
-            }));
-        }
-        let pending = ClientChange {
+        let change = ClientChange {
             broker,
             request,
             address,
-        }
-        .make_as_master(&mut answer)?;
-        Ok(PendingResponse::after(pending, answer))
+        };
+        change.write(request, |_| ())
     });
 }
 
@@ -81,40 +67,22 @@ pub(crate) fn change_for_slave(
             "clientAddr must be an IP address, and the body a frame",
         ));
     };
-    let mut answer = success(envelope);
-    let Some(users) = &broker.replication.users else {
-        return Ok(answer.into());
+    let Some(users) = broker.replication.users.clone() else {
+        return Ok(success(envelope).into());
     };
     // Anybody else could name an address that is not the client's.
     if !control(broker)?.is_signed_by_admin(envelope) {
         return Err(UserError::from("only a Super user may forward a change".to_owned()).into());
     }
-    if broker.catalog.governs() {
-        let (broker, users, request) = (broker.clone(), users.clone(), request.clone());
-        return Ok(PendingResponse::deferred(envelope, async move {
-            let change = ClientChange {
-                broker: &broker,
-                request: &request,
-                address,
-            };
-            let pending = change.make_in_catalog(&mut answer).await?;
-            answer.ext.push(
-                REVISION,
-                &may_block(|| users.snapshot()).revision.to_string(),
-            );
-            Ok(PendingResponse::after(pending, answer))
-        }));
-    }
-    let pending = ClientChange {
+    let change = ClientChange {
         broker,
         request,
         address,
-    }
-    .make_as_master(&mut answer)?;
-    answer
-        .ext
-        .push(REVISION, &users.snapshot().revision.to_string());
-    Ok(PendingResponse::after(pending, answer))
+    };
+    change.write(envelope, move |answer| {
+        let revision = may_block(|| users.snapshot()).revision;
+        answer.ext.push(REVISION, &revision.to_string());
+    })
 }
 
 /// Whether a request that access control refuses goes to [`change`] all the same, which checks it again. A tool that changes its
@@ -143,12 +111,37 @@ fn hash_of(request: &Command) -> Option<RequestHash> {
 }
 
 struct ClientChange<'a> {
-    broker: &'a Broker,
+    broker: &'a Arc<Broker>,
     request: &'a Command,
     address: IpAddr,
 }
 
 impl ClientChange<'_> {
+    /// Makes the change on a master, and answers `asked`. `complete` adds to the answer once the change is made.
+    fn write(
+        &self,
+        asked: &Command,
+        complete: impl FnOnce(&mut Command) + Send + 'static,
+    ) -> Result<PendingResponse, Refusal> {
+        let mut answer = success(asked);
+        if !self.broker.catalog.governs() {
+            let pending = self.make_as_master(&mut answer)?;
+            complete(&mut answer);
+            return Ok(PendingResponse::after(pending, answer));
+        }
+        let (broker, request, address) = (self.broker.clone(), self.request.clone(), self.address);
+        Ok(PendingResponse::deferred(asked, async move {
+            let change = ClientChange {
+                broker: &broker,
+                request: &request,
+                address,
+            };
+            let pending = change.make_in_catalog(&mut answer).await?;
+            complete(&mut answer);
+            Ok(PendingResponse::after(pending, answer))
+        }))
+    }
+
     fn make_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let edit = self.edit()?;
         let hash = hash_of(self.request).filter(|_| edit.allows_repeat);
@@ -163,7 +156,7 @@ impl ClientChange<'_> {
             catalog,
             log,
             ..
-        } = self.broker;
+        } = &**self.broker;
         let own = replication
             .users
             .as_ref()
