@@ -17,17 +17,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::health::{Impact, Problem};
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
 use minimq_protocol::perm;
 
 use super::health::{Health, NEEDS_ACCOUNT};
-use super::{losses, pairs};
+use super::{disk, losses, pairs};
 use crate::context::{Context, Place, places};
 use crate::failure::Failure;
 use crate::text;
 
-/// A disk is reported when its usage is this close to the broker's limit.
-const DISK_NEAR: f64 = 0.05;
 /// The kind of finding for a server that reports trouble itself.
 const UNWELL: &str = "cannot do its job";
 
@@ -405,36 +403,33 @@ fn lost_messages(loss: &losses::Loss) -> Finding {
     .of_group(&loss.group)
 }
 
-/// A ratio. The keys accept both percentages and fractions.
-fn ratio(config: &BTreeMap<String, String>, key: &str, default: f64) -> f64 {
-    match config.get(key).and_then(|text| text.parse::<f64>().ok()) {
-        Some(value) if value > 1.0 => value / 100.0,
-        Some(value) if value > 0.0 => value,
-        _ => default,
-    }
-}
-
 fn disk(
     who: &str,
     figures: &BTreeMap<String, String>,
     config: &BTreeMap<String, String>,
     found: &mut Vec<Finding>,
 ) {
-    let used = ["commitLogDiskRatio", "consumeQueueDiskRatio"]
-        .iter()
-        .filter_map(|key| figures.get(*key)?.parse::<f64>().ok())
-        .fold(0.0, f64::max);
-    let refuses = ratio(config, "diskSpaceWarningLevelRatio", 0.90);
-    // A limit of 100 % means that there is none: the broker continues until writing fails.
-    if refuses < 1.0 && used >= refuses - DISK_NEAR {
-        found.push(finding(
-            Severity::Error,
-            "disk near its limit",
-            format!("{who}: {:.0} % used", used * 100.0),
-            format!("at {:.0} % the broker refuses messages", refuses * 100.0),
-            "free space or move the store; a smaller fileReservedTime keeps messages for less long",
-        ));
+    let used = disk::usage(figures);
+    let Some(limit) = disk::near_limit(used, config) else {
+        return;
+    };
+    let mut reason = format!("at {:.0} % the broker refuses messages", limit * 100.0);
+    // This finding replaces the broker's own warning, which knows better what will happen.
+    let own = ProblemList::from_fields(|key| figures.get(key).map(String::as_str)).problems;
+    if let Some(warning) = own
+        .into_iter()
+        .find(|problem| problem.kind == ProblemKind::Disk)
+    {
+        found.retain(|other| other.what != who || other.reason != warning.reason);
+        reason = warning.reason;
     }
+    found.push(finding(
+        Severity::Error,
+        "disk near its limit",
+        format!("{who}: {:.0} % used", used * 100.0),
+        reason,
+        "free space or move the store; a smaller fileReservedTime keeps messages for less long",
+    ));
 }
 
 async fn filter_servers(cx: &Context, places: &[Place], found: &mut Vec<Finding>) {
@@ -538,6 +533,23 @@ mod tests {
         assert_eq!(clock_difference_s(&figures, 1_000_100_000), Some(0));
         assert_eq!(clock_difference_s(&figures, 1_000_040_000), Some(60));
         assert_eq!(clock_difference_s(&BTreeMap::new(), 0), None);
+    }
+
+    #[test]
+    fn a_disk_near_its_limit_is_one_finding_with_the_brokers_reason() {
+        let mut problems = ProblemList::default();
+        problems.add(Impact::Warning, ProblemKind::Disk, Some("it fills up"));
+        let mut figures = BTreeMap::from([("commitLogDiskRatio".to_owned(), "0.86".to_owned())]);
+        figures.extend(
+            problems
+                .to_fields()
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value)),
+        );
+        let mut found = unwell("b", &Health::Reported(problems));
+        disk("b", &figures, &BTreeMap::new(), &mut found);
+        let found = Vec::from_iter(found.iter().map(|one| (one.severity, &*one.reason)));
+        assert_eq!(found, [(Severity::Error, "it fills up")]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub(crate) mod by_set;
 pub(crate) mod catalog;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;
+pub(crate) mod disk;
 pub(crate) mod fate;
 pub(crate) mod filter_deploy;
 pub(crate) mod health;

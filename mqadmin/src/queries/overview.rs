@@ -6,16 +6,13 @@ use minimq_protocol::body::FilterServerStats;
 use serde_json::Value;
 
 use super::brokers::{first_rate, number};
+use super::disk;
 use super::health::Health;
 use crate::columns::{Cell, shown};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::report::Colour;
 use crate::text;
-
-/// A disk usage from here on is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
-pub(crate) const DISK_HIGH: f64 = 0.75;
-const DISK_FULL: f64 = 0.88;
 
 /// The present state of a broker.
 pub(crate) struct BrokerState {
@@ -28,17 +25,13 @@ pub(crate) struct BrokerState {
 
 impl BrokerState {
     pub(crate) fn disk(&self) -> f64 {
-        let ratio = |key: &str| self.figure(key)?.parse::<f64>().ok();
-        ratio("commitLogDiskRatio")
-            .into_iter()
-            .chain(ratio("consumeQueueDiskRatio"))
-            .fold(0.0, f64::max)
+        self.figures.as_ref().map_or(0.0, disk::usage)
     }
 
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self.disk() {
-            disk if self.state.is_well() && disk >= DISK_FULL => Some(Colour::Red),
-            disk if self.state.is_well() && disk >= DISK_HIGH => Some(Colour::Yellow),
+            disk if self.state.is_well() && disk >= disk::FULL => Some(Colour::Red),
+            disk if self.state.is_well() && disk >= disk::HIGH => Some(Colour::Yellow),
             _ => self.state.colour(),
         }
     }
@@ -46,7 +39,7 @@ impl BrokerState {
     pub(crate) fn health(&self) -> &'static str {
         match self.state {
             _ if self.is_disk_full() => "DISK FULL",
-            _ if self.state.is_well() && self.disk() >= DISK_HIGH => "DISK HIGH",
+            _ if self.state.is_well() && self.disk() >= disk::HIGH => "DISK HIGH",
             _ => self.state.word(),
         }
     }
@@ -54,7 +47,7 @@ impl BrokerState {
     /// Whether it refuses messages for lack of room. A broker that does not say so, as RocketMQ's, is judged by the default limit.
     fn is_disk_full(&self) -> bool {
         self.figure("diskFull")
-            .map_or_else(|| self.disk() >= DISK_FULL, |is| is == "true")
+            .map_or_else(|| self.disk() >= disk::FULL, |is| is == "true")
     }
 
     /// What is wrong with it, with its name.

@@ -116,7 +116,7 @@ fn broker_row(broker: &BrokerState) -> Vec<Markup> {
             html! { (rate("putTps")) },
             html! { (rate("getTransferedTps")) },
             html! {
-                meter min="0" max="1" high="0.75" optimum="0" value=(format!("{disk:.3}")) {} " "
+                meter min="0" max="1" high=(crate::queries::disk::HIGH) optimum="0" value=(format!("{disk:.3}")) {} " "
                 (format!("{:.0} %", disk * 100.0))
             },
             html! { (size(figure(figures, "dispatchBehindBytes"))) },

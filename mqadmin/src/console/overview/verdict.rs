@@ -11,8 +11,8 @@ use crate::console::diagnoses::Diagnoses;
 use crate::console::page::{address, age, banner, count, group_link, number};
 use crate::console::prose::{plain, with_code};
 use crate::queries::diagnosis::{Diagnosis, Finding, Severity};
+use crate::queries::disk;
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
-use crate::queries::overview::DISK_HIGH;
 use crate::report::Colour;
 
 /// Most problems that are listed.
@@ -67,7 +67,7 @@ fn of_servers(overview: &Overview) -> Vec<Problem> {
             .state
             .warnings()
             .any(|warning| warning.kind == ProblemKind::Disk);
-        if broker.state.is_well() && broker.disk() >= DISK_HIGH && !warns_of_disk {
+        if broker.state.is_well() && broker.disk() >= disk::HIGH && !warns_of_disk {
             let used = format!("{:.0} %", broker.disk() * 100.0);
             problems.push((
                 severity(broker.colour()),
