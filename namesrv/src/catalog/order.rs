@@ -1,6 +1,7 @@
 //! The order configuration in a topic's entry. If several clusters have the topic, one of their entries holds it for all.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use minimq_protocol::body::QueueData;
 use minimq_protocol::internal::catalog::entries::{SetState, TopicEntry};
@@ -18,6 +19,41 @@ pub(crate) enum OrderChange {
     Remove,
     /// From a name server's own file. It counts only if the entry has none.
     Adopt(String),
+}
+
+/// One part of an order configuration, such as `broker-a:4`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Part<'p> {
+    set: &'p str,
+    queues: u16,
+}
+
+impl fmt::Display for Part<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}", self.set, self.queues)
+    }
+}
+
+/// Producers get a configuration in the route of its topic, and cannot send if they cannot parse it.
+fn parse(order: &str) -> Result<Vec<Part<'_>>, OrderError> {
+    let parts = order.split_terminator(';').map(|text| {
+        let part = text.split_once(':').and_then(|(set, queues)| {
+            let queues = queues.parse().ok()?;
+            (!set.is_empty() && set == set.trim()).then_some(Part { set, queues })
+        });
+        part.ok_or_else(|| OrderError::Malformed(text.to_owned()))
+    });
+    parts.collect()
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OrderError {
+    #[error(
+        "the order configuration has \"{0:.64}\": expected BROKER:QUEUES, as in broker-a:4;broker-b:4"
+    )]
+    Malformed(String),
+    #[error("all sets of the order configuration are draining or retired: name an active one")]
+    NoActiveSet,
 }
 
 struct ListedTopic<'c> {
@@ -80,32 +116,31 @@ impl Catalogs {
     }
 
     /// What is to replace `old` if a tool asks for `wanted`. The stock `updateTopic -c -o true` names every set of the cluster, in an
-    /// order of its own. `None`: it names no active set.
+    /// order of its own.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,
         old: Option<String>,
         wanted: &str,
-    ) -> Option<String> {
+    ) -> Result<String, OrderError> {
+        let mut parts = parse(wanted)?;
         let Some(ListedTopic { catalog, entry, .. }) = self.listed(topic) else {
-            return Some(wanted.to_owned());
+            return Ok(wanted.to_owned());
         };
-        let mut parts = Vec::from_iter(wanted.split_terminator(';'));
         // While a resize has paused the topic, that decides alone.
         if !entry.is_paused() {
-            parts.retain(|part| {
-                part.split_once(':')
-                    .is_some_and(|(set, _)| catalog.state_of(set) == SetState::Active)
-            });
+            parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
+        }
+        if parts.is_empty() {
+            return Err(OrderError::NoActiveSet);
         }
         // The same parts in another order would move keys.
         let has_same_parts = |old: &String| {
-            BTreeSet::from_iter(old.split_terminator(';')) == parts.iter().copied().collect()
+            parse(old).is_ok_and(|old| BTreeSet::from_iter(&old) == BTreeSet::from_iter(&parts))
         };
-        (!parts.is_empty()).then(|| {
-            old.filter(has_same_parts)
-                .unwrap_or_else(|| parts.join(";"))
-        })
+        Ok(old
+            .filter(has_same_parts)
+            .unwrap_or_else(|| Vec::from_iter(parts.iter().map(Part::to_string)).join(";")))
     }
 
     /// The cluster whose catalog takes the change, and the proposal. `None`: no catalog can hold the topic's order now.

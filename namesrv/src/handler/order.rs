@@ -33,15 +33,10 @@ impl State {
     }
 
     pub(super) fn set_order(&self, topic: &str, wanted: &str) -> Result<(), Refusal> {
-        check_order(wanted)?;
-        let Some(order) = self
+        let order = self
             .catalogs()
             .corrected_order(topic, self.order_of(topic), wanted)
-        else {
-            return Err(Refusal::error(
-                "all sets of the order configuration are draining or retired: name an active one",
-            ));
-        };
+            .map_err(Refusal::error)?;
         self.store_order(topic, Some(order))
     }
 
@@ -95,20 +90,5 @@ impl State {
             Some(consensus) => Handle::current().block_on(consensus.change_order(topic, change)),
             None => Ok(false),
         }
-    }
-}
-
-/// Producers get this value in the route of the topic, and cannot send if they cannot parse it.
-fn check_order(value: &str) -> Result<(), Refusal> {
-    let is_valid = |item: &str| {
-        item.split_once(':').is_some_and(|(broker, queues)| {
-            !broker.is_empty() && broker == broker.trim() && queues.parse::<u16>().is_ok()
-        })
-    };
-    match value.split_terminator(';').find(|item| !is_valid(item)) {
-        Some(item) => Err(Refusal::error(format!(
-            "the order configuration has \"{item:.64}\": expected BROKER:QUEUES, as in broker-a:4;broker-b:4"
-        ))),
-        None => Ok(()),
     }
 }
