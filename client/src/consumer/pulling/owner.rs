@@ -258,7 +258,8 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = self.drain(queue) => {}
-                time = self.drain_timeout(slot) => if queue.has_handed_out() {
+                () = self.drain_timeout(slot) => if queue.has_handed_out() {
+                    let time = self.membership.settings.drain();
                     tracing::warn!(queue = %slot.queue, group, "messages are still being processed after the drain time of {time:?}; they are delivered again");
                 }
             }
@@ -299,8 +300,8 @@ impl Owner {
         }
     }
 
-    /// Returns when a drain may take no longer, with the limit that has ended it.
-    async fn drain_timeout(&self, slot: &Slot) -> Duration {
+    /// Returns when a drain may take no longer.
+    async fn drain_timeout(&self, slot: &Slot) {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
@@ -311,7 +312,6 @@ impl Owner {
             _ = timeout(settings.handler_timeout(), stopping.cancelled()).await;
         }
         sleep(settings.drain()).await;
-        settings.drain()
     }
 
     /// Waits until the application has finished the messages that it has. It does not wait for polled ones at a seek or a stop: the
