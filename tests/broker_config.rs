@@ -251,6 +251,26 @@ fn files_with_other_encodings_and_line_ends_are_read_alike() {
 }
 
 #[test]
+fn the_printed_keys_have_the_defaults_that_follow_from_elections() {
+    let home = tempfile::tempdir().unwrap();
+    let printed_lag = |keys: &[&str]| {
+        let mut words = vec![
+            "-p",
+            "-n",
+            "127.0.0.1:9876",
+            "--set",
+            "enableControllerMode=true",
+        ];
+        words.extend(keys.iter().flat_map(|key| ["--set", key]));
+        printed(&mqbroker(home.path(), &words))["haMaxTimeSlaveNotCatchup"].to_owned()
+    };
+    assert_eq!(printed_lag(&[]), "2000");
+    assert_eq!(printed_lag(&["brokerRole=SYNC_MASTER"]), "3000");
+    assert_eq!(printed_lag(&["haMaxTimeSlaveNotCatchup=4000"]), "4000");
+    assert!(!home.path().join("store").exists());
+}
+
+#[test]
 fn words_and_spellings_without_effect_are_reported_but_no_error() {
     let home = tempfile::tempdir().unwrap();
     let output = mqbroker(

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::archive_restore::restore_archive;
 use crate::base::Environment;
 use crate::config::{BrokerConfig, help};
+use crate::ha::Role;
 use crate::local_brokers::LocalBrokers;
 use crate::opening::repair_journal;
 use crate::services::Broker;
@@ -154,6 +155,11 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     }
     let begin = Instant::now();
     let config = load(&arguments.options)?;
+    if arguments.options.print || arguments.options.print_important {
+        // The store stays untouched, so a role that it remembers does not count.
+        let keys = config.to_arc();
+        Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
+    }
     if arguments.options.prints(&config) {
         return Ok(());
     }

@@ -160,6 +160,15 @@ fn number(value: i64) -> u64 {
 
 #[doc(hidden)]
 impl BrokerConfig {
+    /// Whether a member that has this role as master is replaced within seconds.
+    pub(crate) fn fails_over_quickly_as(&self, role: BrokerRole) -> bool {
+        let keys = &self.store;
+        keys.quick_failover
+            && keys.enable_controller_mode
+            && keys.min_in_sync_replicas > 1
+            && role == BrokerRole::SyncMaster
+    }
+
     /// Whether this is a master that gets the end of its log back from its slaves after a power cut.
     pub(crate) fn restores_from_slaves(&self) -> bool {
         let keys = &self.store;

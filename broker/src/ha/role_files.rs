@@ -237,11 +237,7 @@ impl RoleFiles {
     /// Whether this broker, as master, has the short lease and may be replaced on a suspicion. A wrong one would cost an `ASYNC_MASTER`
     /// messages, and without a minimum a dropped slave could leave one copy.
     pub(crate) fn fails_over_quickly(&self, keys: &BrokerConfig) -> bool {
-        let keys = &keys.store;
-        keys.quick_failover
-            && keys.enable_controller_mode
-            && keys.min_in_sync_replicas > 1
-            && self.own_kind() == BrokerRole::SyncMaster
+        keys.fails_over_quickly_as(self.own_kind())
     }
 
     /// Whether the file is needed: the role differs from the configuration, or the old master must still be notified.

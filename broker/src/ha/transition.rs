@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::base::{Mutex, Refusal, boot_time, in_thread, may_block};
 use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
+use crate::log::exports::OFFSETS;
 use crate::state::{HANDLED_GROUP, Tables};
 
 use super::master::Places;
@@ -61,7 +62,16 @@ impl Role {
     pub(crate) fn apply_first(files: &RoleFiles, config: &Config<BrokerConfig>) {
         let is_elected = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
-        let is_quick = files.fails_over_quickly(&config.get());
+        Self::derive_defaults(config, files.fails_over_quickly(&config.get()));
+        match files.assigned() {
+            Some(assigned) => apply_role(config, assigned.role, assigned.id),
+            None if is_elected => apply_role(config, BrokerRole::Slave, id),
+            None => {}
+        }
+    }
+
+    /// Sets the keys whose defaults depend on how the set fails over.
+    pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, is_quick: bool) {
         if !config.is_given("haMaxTimeSlaveNotCatchup")
             && (is_quick || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
@@ -74,11 +84,6 @@ impl Role {
         }
         if is_quick && !config.is_given("brokerHeartbeatInterval") {
             config.override_with(|keys| keys.store.broker_heartbeat_interval = QUICK_HEARTBEAT_MS);
-        }
-        match files.assigned() {
-            Some(assigned) => apply_role(config, assigned.role, assigned.id),
-            None if is_elected => apply_role(config, BrokerRole::Slave, id),
-            None => {}
         }
     }
 
@@ -426,7 +431,8 @@ impl Replication {
     }
 
     fn lead_journal(&self) -> Result<(), StoreError> {
-        if !self.log.journal.is_source() {
+        let has_copied_tables = !self.log.journal.is_source();
+        if has_copied_tables {
             self.delay.lower_to_ends(|queue_id| {
                 self.store
                     .log_store()
@@ -437,13 +443,16 @@ impl Replication {
         // The tables may have been replaced since this broker was last master.
         self.waiting.forget_timers();
         let is_empty = self.log.end() == 0;
+        let exports = &self.log.journal.log().exports;
+        let has_offsets_from_file =
+            is_empty || has_copied_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
         self.log
             .journal
             .lead(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
-        // An earlier release may have lost the numbering of a queue whose messages had expired. Beside an empty log, the
-        // offsets come from the files of a store whose messages are gone.
-        if is_empty || self.store.log().min_offset().get() > 0 {
+        // Offsets from a file may be newer than the log. Besides, an earlier release may have lost the numbering of a queue whose
+        // messages had expired.
+        if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
         if is_empty {

@@ -76,3 +76,24 @@ async fn a_lock_of_a_lone_broker_ages_while_the_broker_is_stopped() {
     assert!(gets_lock(&broker, "next").await);
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_newer_offset_file_beside_an_older_log_skips_no_new_message() {
+    let broker = Harness::start(&[]).await;
+    broker.send("T", &[], "old").await;
+    let broker = broker.restart().await;
+    let older = broker.copy_of_store();
+    broker.send("T", &[], "lost").await;
+    done(&broker, commit("G", "T", 2)).await;
+    let broker = broker
+        .restart_after(|config| {
+            let (store, older) = (config.parent().unwrap(), older.path().join("store"));
+            let file = "config/consumerOffset.json";
+            std::fs::copy(store.join(file), older.join(file)).unwrap();
+            std::fs::remove_dir_all(store).unwrap();
+            std::fs::rename(older, store).unwrap();
+        })
+        .await;
+    assert_eq!(broker.broker.offsets.get("G", "T", 0), Some(1));
+    broker.stop().await;
+}
