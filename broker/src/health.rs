@@ -86,6 +86,7 @@ impl Broker {
         ] {
             problems.add(Degraded, kind, reason);
         }
+        problems.extend(self.catalog.pauses());
         if let Some(Some(proxy)) = self.proxy.get() {
             for problem in proxy.problems().problems {
                 problems.add(problem.impact, Kind::Proxy, Some(problem.reason));

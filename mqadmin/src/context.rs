@@ -1,6 +1,6 @@
 //! The context of a command: the cluster, the options of every command, and the form of the output.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -29,6 +29,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: Form,
     pub(crate) dry_run: bool,
+    /// The topics that a dry run would have resized. No request shows that.
+    pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
 }
@@ -92,6 +94,7 @@ impl Context {
             client,
             form: common.form(),
             dry_run: common.dry_run,
+            planned_resizes: Rc::default(),
             reach: Rc::default(),
             common,
         }

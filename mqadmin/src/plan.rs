@@ -22,7 +22,7 @@ pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
 }
 
 /// Replaces a report about changes by a list of the requests that would have been sent.
-pub(crate) fn instead_of(report: Report, admin: &Admin) -> Report {
+pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> Report {
     let planned = requests(admin);
 
     if planned.is_empty() {
@@ -32,6 +32,7 @@ pub(crate) fn instead_of(report: Report, admin: &Admin) -> Report {
     Report::default()
         .missing(report.not_done().to_vec())
         .with_warnings(report.warnings().to_vec())
+        .lines(resizes.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,
@@ -45,7 +46,13 @@ pub(crate) fn instead_of(report: Report, admin: &Admin) -> Report {
                 ("", "body", |one| same(masked_body(&one.body))),
             ],
         )
-        .wrap_json(|requests| json!({ "dryRun": true, "requests": requests }))
+        .wrap_json(|requests| {
+            let mut plan = json!({ "dryRun": true, "requests": requests });
+            if !resizes.is_empty() {
+                plan["resizes"] = json!(resizes);
+            }
+            plan
+        })
 }
 
 fn fields_json(one: &PlannedRequest) -> Map<String, Value> {

@@ -192,7 +192,7 @@ async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> O
         .with_warnings(cx.reach.take_warnings())
         .missing(cx.reach.take_unreached());
     Ok(if cx.dry_run {
-        plan::instead_of(report, &cx.admin)
+        plan::instead_of(report, &cx.admin, &cx.planned_resizes.take())
     } else {
         report
     })

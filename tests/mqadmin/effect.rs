@@ -114,13 +114,21 @@ fn changes_of_a_topic_do_what_their_options_say() {
         run.status == 4 && run.err.contains("keeps its order"),
         "{run:?}"
     );
-    lab.ok("updateOrderConf -t T -m put -v broker-z:1;broker-a:8");
+    let run = lab.line("updateOrderConf -t T -m put -v broker-z:1;broker-a:8");
+    assert!(
+        run.status == 0 && run.err.contains("no queues at broker-z"),
+        "{run:?}"
+    );
     lab.ok("topic alter T -b broker-a --queues 9");
     assert_eq!(
         lab.json("updateOrderConf -t T -m get")["orderConf"],
         "broker-z:1;broker-a:9"
     );
-    lab.ok("topic alter T --set order=false");
+    let run = lab.line("topic alter T --set order=false");
+    assert!(
+        run.status == 0 && run.err.contains("removes its order configuration"),
+        "{run:?}"
+    );
     lab.fails("updateOrderConf -t T -m get", 5);
     let wiped = lab.line(&format!("wipeWritePerm -b {} --json", lab.broker(0)));
     assert_eq!(wiped.status, 0, "{wiped:?}");

@@ -29,6 +29,7 @@ const ELSEWHERE: &[&str] = &[
     "cleanBrokerMetadata/",
     "clusterDiagnose/0: .findings[].message",
     "console/",
+    "dryRun/0: .resizes",
     "consumed/0: .remark",
     "filterList/0: [].filters[].lastError",
     "note/",

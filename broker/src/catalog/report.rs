@@ -1,10 +1,13 @@
 //! What operators, clients and the name servers are told about this set's standing.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minimq_protocol::internal::catalog::map::Progress;
 use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use minimq_protocol::refusal::RefusalKind;
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::log::Phase;
@@ -15,6 +18,9 @@ use super::Catalog;
 const QUIET_FAILURE: Duration = Duration::from_secs(3);
 /// How many pending entries a poll names.
 const MAX_NAMED: usize = 8;
+/// A resize pauses for about 35 s. A much longer pause is stuck, or its command has ended.
+const LONG_PAUSE: Duration = Duration::from_secs(120);
+const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
     pub(crate) fn standing(&self) -> Standing {
@@ -129,12 +135,11 @@ impl Catalog {
 
     /// What an operator has to look at, although clients are served.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.why_not_following().or_else(|| self.pending_warning()).or_else(|| {
-            let topic = self.copy().paused_topics().into_iter().next()?;
-            Some(format!(
-                "sends to {topic} are paused by a resize: if no mqadmin runs it, repeat `mqadmin topic resize {topic}`, or add --abort"
-            ))
-        })
+        self.why_not_following().or_else(|| self.pending_warning())
+    }
+
+    pub(crate) fn pauses(&self) -> Option<Problem> {
+        pause_problem(&self.copy().paused_topics())
     }
 
     fn pending_warning(&self) -> Option<String> {
@@ -149,5 +154,42 @@ impl Catalog {
             1 => format!("the catalog's entry {key} is pending: {why}"),
             count => format!("{count} entries of the catalog are pending, such as {key}: {why}"),
         })
+    }
+}
+
+fn pause_problem(paused_since: &BTreeMap<String, Instant>) -> Option<Problem> {
+    let impact = if paused_since.values().min()?.elapsed() < LONG_PAUSE {
+        Impact::Warning
+    } else {
+        Impact::Degraded
+    };
+    let names = paused_since
+        .keys()
+        .take(MAX_NAMED_TOPICS)
+        .map(String::as_str);
+    let mut topics = Vec::from_iter(names).join(", ");
+    if paused_since.len() > MAX_NAMED_TOPICS {
+        topics += &format!(" and {} more", paused_since.len() - MAX_NAMED_TOPICS);
+    }
+    let reason = format!(
+        "sends to {topics} are paused by a resize or drain: if no mqadmin runs it, repeat that command, or undo it with `mqadmin topic resize TOPIC --abort`"
+    );
+    Some(Problem::new(impact, ProblemKind::Catalog, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_is_a_warning_until_it_has_lasted_too_long() {
+        assert_eq!(pause_problem(&BTreeMap::new()), None);
+        let paused =
+            BTreeMap::from_iter((0..52).map(|number| (format!("T{number}"), Instant::now())));
+        let problem = pause_problem(&paused).unwrap();
+        assert_eq!(problem.impact, Impact::Warning);
+        assert!(problem.reason.contains("and 2 more"), "{problem:?}");
+        tokio::time::advance(LONG_PAUSE).await;
+        assert_eq!(pause_problem(&paused).unwrap().impact, Impact::Degraded);
     }
 }

@@ -205,8 +205,8 @@ impl Catalog {
         }
     }
 
-    /// RocketMQ's `updateTopicPerm` sends every master the queue counts of the route's first set. If producers are leaving that set,
-    /// the topic would lose all its write queues.
+    /// Routes show 0 write queues for a set that producers are leaving. RocketMQ's `updateTopicPerm` sends every master the counts of
+    /// the route's first set, so the topic would lose all its write queues. Its request does not differ from that of `updateTopic`.
     fn refuse_copied_zero(
         &self,
         entry: &TopicEntry,
@@ -214,14 +214,18 @@ impl Catalog {
         content: &Content,
     ) -> Result<(), Refusal> {
         let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
+        let is_source = |(set, placement): (&String, &Placement)| {
+            let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
+            is_leaving && placement.read == wanted.read_queue_nums
+        };
         let own = entry.sets.get(&self.identity.name);
         if wanted.write_queue_nums == 0
             && own.is_some_and(|own| own.perm != wanted.perm || own.write > 0)
-            && (entry.resize.is_some() || entry.sets.keys().any(is_draining))
+            && entry.sets.iter().any(is_source)
         {
             let (name, perm) = (&wanted.topic_name, wanted.perm);
             return Err(Refusal::error(format!(
-                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`, or `mqadmin topic resize` to take queues away"
+                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`, or `--set writeQueueNums=0` if you mean the 0"
             )));
         }
         Ok(())

@@ -1,11 +1,12 @@
 //! This set's copy of its cluster's catalog. It has no users, because passwords stay out of the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use tokio::time::Instant;
 
 use crate::base::RwLock;
 
@@ -63,7 +64,8 @@ struct Stored {
     entries: BTreeMap<String, Entry>,
     /// This and the next are decoded from the entries, because sends ask for them.
     sets: BTreeMap<String, SetEntry>,
-    paused_topics: BTreeSet<String>,
+    /// Since when this broker has known of each pause.
+    paused_topics: BTreeMap<String, Instant>,
 }
 
 impl Stored {
@@ -79,7 +81,9 @@ impl Stored {
                 if resized.is_some_and(|value| {
                     TopicEntry::decode(value).is_ok_and(|topic| topic.is_paused())
                 }) {
-                    self.paused_topics.insert(name.to_owned());
+                    self.paused_topics
+                        .entry(name.to_owned())
+                        .or_insert_with(Instant::now);
                 } else {
                     self.paused_topics.remove(name);
                 }
@@ -136,11 +140,11 @@ impl CatalogCopy {
 
     /// Whether a resize has paused the sends to a topic.
     pub(crate) fn is_paused(&self, topic: &str) -> bool {
-        self.stored.read().paused_topics.contains(topic)
+        self.stored.read().paused_topics.contains_key(topic)
     }
 
-    pub(crate) fn paused_topics(&self) -> Vec<String> {
-        self.stored.read().paused_topics.iter().cloned().collect()
+    pub(crate) fn paused_topics(&self) -> BTreeMap<String, Instant> {
+        self.stored.read().paused_topics.clone()
     }
 
     pub(super) fn apply(&self, edit: CopyEdit) {

@@ -4,7 +4,7 @@ use std::slice;
 use std::sync::Arc;
 
 use clap::Args;
-use minimq_protocol::body::{Attributes, FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
 use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::name;
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::operations::catalog::applied::{Applied, Subject, confirm};
 use crate::operations::catalog::topics::no_active_set;
 use crate::operations::risks::{Caller, is_ignored, warn_of_group};
 use crate::operations::topic_plan::TopicPlan;
-use crate::operations::topics::changes_text;
+use crate::operations::topics::{changes_text, signed_changes};
 use crate::queries::placements::{TopicBySet, in_catalog, of_first_use};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::report::Report;
@@ -155,19 +155,12 @@ async fn place_topic(
         None => of_first_use(cx, catalog, &topic.topic_name).await,
     };
     guard(cx, Some(catalog), &before, sets, topic).await?;
-    let changes = as_changes(topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
+    let changes =
+        signed_changes(None, topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
     Ok(cx
         .admin
         .place_topic(&catalog.proposer, topic, changes.as_deref(), sets)
         .await?)
-}
-
-/// A request names the changes of attributes, each with its sign.
-fn as_changes(attributes: Option<Attributes>) -> Option<Attributes> {
-    let all = attributes
-        .filter(|attributes| !attributes.is_empty())?
-        .into_iter();
-    Some(all.map(|(key, value)| (format!("+{key}"), value)).collect())
 }
 
 async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
@@ -199,7 +192,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     }
     for group in &mut groups {
         share(&mut Arc::make_mut(&mut group.base).retry_queue_nums, sets);
-        group.extras.attributes = as_changes(group.extras.attributes.take());
+        group.extras.attributes = signed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
     let (done, mut missing) = cx

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::ArgAction::Set;
 use clap::Args;
+use minimq_client::Error;
 use minimq_protocol::body::{MessageQueue, OffsetWrapper};
 use minimq_protocol::name;
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::losses;
-use crate::queries::progress::{all_groups, owners};
+use crate::queries::progress::{all_groups, group_stats, owners};
 use crate::queries::ranking::Order;
 use crate::reach::Needs;
 use crate::report::Report;
@@ -81,8 +82,8 @@ pub(super) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     let is_wanted = |queue: &MessageQueue| {
         sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
     };
-    let stats = cx.admin.consume_stats(group, topic).await;
-    // Also if that has failed: it needs the route of the retry topic, which a group may lack.
+    let stats = group_stats(cx, group, topic).await;
+    // Also if that has failed, because a group without offsets may have lost messages.
     for loss in losses::of_group(cx, group, args.cluster.as_deref()).await {
         if topic.is_none_or(|topic| loss.topic == topic) {
             cx.reach.warn(loss.to_string());
@@ -95,7 +96,10 @@ pub(super) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     } else {
         BTreeMap::new()
     };
-    let mut received = cx.admin.received_queues(group).await?;
+    let mut received = match cx.admin.received_queues(group).await {
+        Err(Error::GroupNotFound { .. }) => Vec::new(),
+        answer => answer?,
+    };
     received.retain(|received| is_wanted(&received.queue));
     received.retain(|one| {
         one.waiting + one.in_flight > 0 || !one.queue.topic.starts_with(name::RETRY_PREFIX)

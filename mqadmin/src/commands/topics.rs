@@ -13,6 +13,7 @@ use serde_json::json;
 use super::ranking::list_topics;
 use super::shape::value_of;
 use crate::operations::catalog::topics::PlacedTopic;
+use crate::operations::order_config::check_queues;
 use crate::operations::risks::Caller;
 use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic};
 use crate::target::{Sets, Target};
@@ -603,19 +604,16 @@ async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
                 .order_conf
                 .as_deref()
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
+            check_queues(cx, topic, conf).await?;
             cx.admin.set_order_config(topic, conf, true).await?;
             let stored = cx.admin.order_config(topic).await?;
-            let difference = stored
-                .filter(|stored| !cx.dry_run && stored != conf)
-                .map(|stored| {
-                    format!(
+            Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
+                None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
+                Some(stored) => Report::done(format!("another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"))
+                    .missing([format!(
                         "{stored} was stored, because draining and retired sets take no messages, and the same parts in another order would move keys"
-                    )
-                });
-            Ok(Report::done(format!(
-                "update orderConf success. topic=[{topic}], orderConf=[{conf}]"
-            ))
-            .missing(difference))
+                    )]),
+            })
         }
         Method::Delete => {
             cx.admin.delete_order_config(topic).await?;

@@ -48,6 +48,14 @@ pub(crate) enum Risk {
     #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same key. To keep the order, {}",
         if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that" })]
     MovedKeys { has_catalog: bool },
+    #[error(
+        "this removes its order configuration, so producers move keys to other queues whenever a set has no master. To keep it, leave `order` on"
+    )]
+    NoOrderConfig,
+    #[error(
+        "its order configuration still names {set}, so sends with the keys of those queues fail. To move the keys, use `mqadmin topic resize --sets`"
+    )]
+    ClosedOrderedSet { set: String },
     #[error("its sends stay paused until `mqadmin topic resize` or `broker drain` has finished")]
     StillPaused,
     #[error("without a retry queue, failed messages are dropped")]
@@ -65,9 +73,14 @@ impl Risk {
             (Self::MovedKeys { has_catalog: true }, Verb | Apply) => Reaction::Resize,
             // A page cannot wait for a resize.
             (Self::MovedKeys { has_catalog: true }, Console) => Reaction::Refuse,
-            (Self::MovedKeys { .. } | Self::StillPaused | Self::UnorderedGroup, _) => {
-                Reaction::Warn
-            }
+            (
+                Self::MovedKeys { .. }
+                | Self::NoOrderConfig
+                | Self::ClosedOrderedSet { .. }
+                | Self::StillPaused
+                | Self::UnorderedGroup,
+                _,
+            ) => Reaction::Warn,
             (Self::HiddenMessages { .. }, Verb | Console | Import) | (_, Apply) => Reaction::Refuse,
             (risk, Import) if risk.concerns_stored_messages() => Reaction::Refuse,
             _ => Reaction::Warn,
@@ -90,6 +103,8 @@ impl Risk {
             }
             Self::FewerQueues { .. } | Self::HiddenMessages { .. } => &["readQueueNums"],
             Self::ShorterTime { .. } | Self::UnknownTime { .. } => &["attributes", "reserve.time"],
+            Self::ClosedOrderedSet { .. } => &["perm"],
+            Self::NoOrderConfig => &["order"],
             Self::NoRetryQueue => &["retryQueueNums"],
             Self::IgnoredRetryPolicy => &["groupRetryPolicy"],
             Self::UnorderedGroup => &["consumeMessageOrderly"],

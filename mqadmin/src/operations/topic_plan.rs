@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::internal::remains::RemainsQuery;
+use minimq_protocol::perm::is_writable;
 
 use super::catalog::topics::Planned;
 use super::order::{
     consumed_in_order, is_declared_ordered, may_have_messages, moves_keys, moves_routed_keys,
     writable_queues,
 };
+use super::order_config::parts;
 use super::risks::{Caller, Reaction, Risk};
 use super::scaling::resize::resize_to;
 use super::shorter_time::shortened_from;
@@ -94,6 +96,7 @@ impl TopicPlan<'_> {
         for (set, before) in self.before {
             risks.extend(self.shorter_time(cx, set, before).await);
         }
+        risks.extend(self.closed_ordered_sets(cx).await);
         if self.is_paused(cx).await {
             risks.push(Risk::StillPaused);
         } else if self.moves_keys(cx).await
@@ -136,6 +139,39 @@ impl TopicPlan<'_> {
         }
         let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
         (!is_longer).then(|| Risk::UnknownTime { set: set.clone() })
+    }
+
+    /// Stock producers obey an order configuration even where a set takes no messages.
+    async fn closed_ordered_sets(&self, cx: &Context) -> Vec<Risk> {
+        let was_open = |set: &str| {
+            self.before
+                .get(set)
+                .is_some_and(|topic| is_writable(topic.perm))
+        };
+        let is_closed = |set: &str| {
+            self.after
+                .get(set)
+                .is_some_and(|topic| !is_writable(topic.perm))
+        };
+        let open = Vec::from_iter(self.before.keys().filter(|set| was_open(set)));
+        // Closing the whole topic only pauses its producers.
+        if open.iter().all(|set| is_closed(set)) || !open.iter().any(|set| is_closed(set)) {
+            return Vec::new();
+        }
+        let config = cx
+            .admin
+            .order_config(self.name)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let closed =
+            parts(&config).filter(|&(set, queues)| queues > 0 && was_open(set) && is_closed(set));
+        closed
+            .map(|(set, _)| Risk::ClosedOrderedSet {
+                set: set.to_owned(),
+            })
+            .collect()
     }
 
     async fn is_paused(&self, cx: &Context) -> bool {

@@ -2,7 +2,7 @@
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, Planned};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
-use super::risks::Caller;
+use super::risks::{Caller, Risk};
 use super::shorter_time;
 use super::spreading::Copies;
 use super::topic_plan::TopicPlan;
@@ -69,6 +69,20 @@ pub(crate) fn new_topic(name: &str) -> TopicConfig {
         write_queue_nums: DEFAULT_QUEUES,
         ..TopicConfig::new(name)
     }
+}
+
+/// The attributes of `after` that are new or different, as a request names them.
+pub(crate) fn signed_changes(
+    before: Option<&Attributes>,
+    after: Option<Attributes>,
+) -> Option<Attributes> {
+    let changed = after?
+        .into_iter()
+        .filter(|(key, value)| before.and_then(|before| before.get(key)) != Some(value));
+    Some(Attributes::from_iter(
+        changed.map(|(key, value)| (format!("+{key}"), value)),
+    ))
+    .filter(|changes| !changes.is_empty())
 }
 
 /// Signed changes of attributes, as a request has them.
@@ -286,6 +300,10 @@ impl TopicUpdate<'_> {
         }
         if step != OrderStep::Report {
             cx.admin.check_name_server_access().await?;
+        }
+        if step == OrderStep::Remove {
+            cx.reach
+                .warn(format!("topic {}: {}", self.name, Risk::NoOrderConfig));
         }
         Ok(Some(step))
     }

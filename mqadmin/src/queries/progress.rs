@@ -12,6 +12,31 @@ use minimq_protocol::name;
 use crate::context::Context;
 use crate::failure::Failure;
 
+/// The route of its retry topic leads to a group's brokers. For a group without one, all masters are asked.
+pub(crate) async fn group_stats(
+    cx: &Context,
+    group: &str,
+    topic: Option<&str>,
+) -> Result<ConsumeStats, Failure> {
+    let not_found = match cx.admin.consume_stats(group, topic).await {
+        Err(error @ Error::GroupNotFound { .. }) => error,
+        answer => return Ok(answer?),
+    };
+    let mut all = ConsumeStats::default();
+    for master in cx.places(None).await?.iter().filter(|place| place.id == 0) {
+        // With a topic, a broker also lists the queues of a group that has never read it.
+        let mut part = cx.admin.consume_stats_at(&master.addr, group, None).await?;
+        part.offset_table
+            .retain(|queue, _| topic.is_none_or(|topic| queue.topic == topic));
+        all.consume_tps += part.consume_tps;
+        all.offset_table.extend(part.offset_table);
+    }
+    if all.offset_table.is_empty() {
+        return Err(not_found.into());
+    }
+    Ok(all)
+}
+
 /// The owners of queues, as far as members report them.
 pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, String> {
     let ids = cx.admin.consumer_ids(group, None).await;

@@ -3,8 +3,9 @@
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::request;
 use minimq_protocol::header::WITH_ABSENT_SETS;
+use serde_json::json;
 
-use super::{INCOMPLETE, WAIT, request_with};
+use super::{INCOMPLETE, REFUSED, WAIT, request_with};
 use crate::processes::Setup;
 
 /// Not sorted, so that it cannot be rebuilt from the queues.
@@ -83,4 +84,77 @@ fn a_proxy_learns_the_ordered_queues_of_a_set_that_is_down() {
             .len()
     };
     assert_eq!([sets("Orders"), sets("Logs")], [2, 1]);
+}
+
+#[test]
+fn an_order_configuration_names_only_queues_that_exist() {
+    let cluster = Setup::sets("ab").start_without_catalog();
+    cluster.ok("topic create Orders --queues 2");
+    let put = |value| format!("updateOrderConf -t Orders -m put -v {value}");
+    let mistakes = [
+        ("broker-a:2;broker-z:2", "no queues at broker-z"),
+        ("broker-a:3", "only 2 queues at broker-a"),
+    ];
+    // Without a catalog the set may only be down.
+    for (value, words) in mistakes {
+        cluster.fails_with(&put(value), 0, words);
+    }
+    cluster.ok(&put(ORDER));
+    cluster.ok("cluster init");
+    for (value, words) in mistakes {
+        cluster.fails_with(&put(value), REFUSED, words);
+    }
+    assert_eq!(cluster.order_config_at("n0", "Orders"), ORDER);
+}
+
+#[test]
+fn an_order_configuration_that_is_stored_otherwise_is_no_success() {
+    let cluster = Setup::sets("ab").start();
+    cluster.ok("topic create Orders --queues 2 --set order=true");
+    let run = cluster.run(&format!("updateOrderConf -t Orders -m put -v {ORDER}"));
+    assert!(
+        run.status == INCOMPLETE && !run.out.contains("success"),
+        "{run:?}"
+    );
+}
+
+#[test]
+fn the_removal_of_an_order_configuration_is_warned_of() {
+    let cluster = Setup::sets("a").start();
+    cluster.write("c.yaml", "topics: {Orders: {order: false}}");
+    cluster.ok("topic create Orders --queues 2");
+    for line in ["topic alter Orders --set order=false", "apply -f c.yaml"] {
+        cluster.ok("topic alter Orders --set order=true");
+        cluster.fails_with(line, 0, "removes its order configuration");
+        assert!(!cluster.run(line).err.contains("order configuration"));
+    }
+}
+
+#[test]
+fn a_dry_run_says_that_the_command_would_pause_an_ordered_topic() {
+    let cluster = Setup::sets("ab").start();
+    cluster.ok("topic create Orders --queues 2 --set order=true -b broker-a");
+    cluster.stores("a", "Orders", 0, &[]);
+    let line = "topic create Orders --dry-run";
+    let plan = cluster.ok(line);
+    assert!(
+        plan.contains("would first resize topic Orders, and pause its sends"),
+        "{plan}"
+    );
+    assert_eq!(cluster.json(line)["resizes"], json!(["Orders"]));
+    cluster.has_queues("Orders", "a:2/2");
+}
+
+#[test]
+fn closing_a_set_that_the_order_configuration_names_is_warned_of() {
+    let cluster = Setup::sets("ab").start();
+    cluster.ok("topic create Orders --queues 2 --set order=true");
+    let words = "order configuration still names broker-a";
+    assert!(
+        !cluster
+            .run("topic alter Orders --set perm=4 --dry-run")
+            .err
+            .contains("still names")
+    );
+    cluster.fails_with("topic alter Orders -b broker-a --set perm=4", 0, words);
 }

@@ -3,7 +3,7 @@
 use minimq_protocol::code::request;
 use minimq_testkit::Program;
 
-use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, USAGE, request_with};
+use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, request_with};
 use crate::processes::Setup;
 
 #[test]
@@ -145,4 +145,61 @@ async fn a_resize_that_gives_up_lets_sends_go_on() {
     cluster.fails_with(resize, REFUSED, "The resize is undone");
     cluster.has_queues("Orders", "a:1/1");
     cluster.stores("a", "Orders", 0, &[]);
+}
+
+#[test]
+fn a_name_server_that_fails_in_the_pause_holds_up_neither_the_resize_nor_its_abort() {
+    let mut cluster = Setup::sets("a").three_name_servers().start();
+    for topic in ["Finished", "Undone"] {
+        cluster.ok(&format!("topic create {topic} --queues 2 --set order=true"));
+        cluster
+            .switching(&format!("topic resize {topic} --queues 3"))
+            .kill();
+    }
+    let line = "topic resize Orders --queues 3 --route-wait 4s --wait 20s";
+    cluster.ok("topic create Orders --queues 2 --set order=true");
+    let mut running = Program::spawn(cluster.command(line));
+    running.says("for producers to fetch");
+    // The first one usually leads.
+    cluster.kill("n0");
+    assert!(running.wait().success());
+
+    let down = cluster.addr("n0");
+    cluster.fails_with(
+        &format!("topic resize Finished {AT_ONCE} --wait 20s"),
+        0,
+        down,
+    );
+    cluster.fails_with(
+        &format!("topic resize Undone --abort {AT_ONCE} --wait 20s"),
+        0,
+        down,
+    );
+    for (topic, queues) in [("Orders", 3), ("Finished", 3), ("Undone", 2)] {
+        cluster.stores("a", topic, 0, &[]);
+        assert_eq!(
+            cluster.order_config_at("n1", topic),
+            format!("broker-a:{queues}")
+        );
+    }
+    // No new pause begins.
+    cluster.fails_with("topic resize Undone --queues 3 --wait 0s", UNREACHED, down);
+    cluster.stores("a", "Undone", 0, &[]);
+}
+
+#[test]
+fn health_warns_of_each_topic_that_a_resize_has_just_paused() {
+    let cluster = Setup::sets("a").start();
+    for topic in ["First", "Second"] {
+        cluster.ok(&format!("topic create {topic} --queues 2 --set order=true"));
+        cluster
+            .switching(&format!("topic resize {topic} --queues 3"))
+            .kill();
+    }
+    let found = cluster.run("clusterDiagnose").out;
+    assert!(
+        found.contains("sends to First, Second are paused"),
+        "{found}"
+    );
+    assert!(!found.contains("cannot do its job"), "{found}");
 }

@@ -1,5 +1,6 @@
 //! Each risky change through each kind of command.
 
+use minimq_protocol::code::request;
 use minimq_testkit::Program;
 use serde_json::{Value, json};
 
@@ -213,10 +214,7 @@ fn a_repeated_apply_moves_nothing_and_an_export_leaves_a_drained_set_out() {
         ];
         let answer = cluster.call(
             "b",
-            super::request_with(
-                minimq_protocol::code::request::UPDATE_AND_CREATE_TOPIC,
-                &fields,
-            ),
+            super::request_with(request::UPDATE_AND_CREATE_TOPIC, &fields),
         );
         assert!(
             answer.remark().contains(&format!("--set perm={perm}")),
@@ -224,4 +222,39 @@ fn a_repeated_apply_moves_nothing_and_an_export_leaves_a_drained_set_out() {
         );
     }
     cluster.stores("b", "Orders", 0, &[]);
+}
+
+#[test]
+fn a_zero_that_no_draining_set_shows_is_taken_as_meant() {
+    let cluster = Setup::sets("abc").start();
+    cluster.ok("topic create Logs --queues 4");
+    cluster.ok("topic alter Logs -b broker-b --queues 2");
+    cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
+    let fields = [
+        ("topic", "Logs"),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", "2"),
+        ("writeQueueNums", "0"),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+    ];
+    cluster.does("b", request::UPDATE_AND_CREATE_TOPIC, &fields);
+    cluster.has_queues("Logs", "a:4/0 b:2/0 c:4/4");
+}
+
+#[test]
+fn a_group_without_a_retry_topic_shows_its_offsets() {
+    let cluster = Setup::sets("a").start_without_catalog();
+    cluster.ok("topic create Logs --queues 1");
+    cluster.ok("group create billing --set retryQueueNums=0");
+    assert!(
+        cluster
+            .ok("group describe billing")
+            .contains("no offsets yet")
+    );
+    cluster.stores("a", "Logs", 0, &[]);
+    cluster.commit_billing("a", "Logs", 0, 0);
+    let described = cluster.ok("group describe billing");
+    assert!(described.contains("Diff Total: 1"), "{described}");
 }

@@ -6,12 +6,13 @@ use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
 
 use super::format::Group;
-use super::plan::{Plan, Request, signed_changes};
+use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::commands::groups::retry_policy;
 use crate::context::Context;
 use crate::operations::groups::GroupUpdate;
 use crate::operations::risks::Risk;
+use crate::operations::topics::signed_changes;
 use crate::queries::settings::of_group;
 
 /// The name is a part of the name of the retry topic.

@@ -197,17 +197,3 @@ fn add_once(remarks: &mut Vec<Remark>, remark: Remark) {
         remarks.push(remark);
     }
 }
-
-/// The attributes of `after` that are new or different, as a request names them.
-pub(super) fn signed_changes(
-    before: Option<&Attributes>,
-    after: Option<Attributes>,
-) -> Option<Attributes> {
-    let changed = after?
-        .into_iter()
-        .filter(|(key, value)| before.and_then(|before| before.get(key)) != Some(value));
-    Some(Attributes::from_iter(
-        changed.map(|(key, value)| (format!("+{key}"), value)),
-    ))
-    .filter(|changes| !changes.is_empty())
-}

@@ -9,15 +9,15 @@ use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
 
 use super::format::Topic;
-use super::plan::{Plan, Request, signed_changes};
+use super::plan::{Plan, Request};
 use super::state::{ClusterState, SetState};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::Planned;
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
-use crate::operations::risks::Reaction;
+use crate::operations::risks::{Reaction, Risk};
 use crate::operations::topic_plan::TopicPlan;
-use crate::operations::topics::{TopicUpdate, new_topic};
+use crate::operations::topics::{TopicUpdate, new_topic, signed_changes};
 use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_of_brokers, reserve_hours};
@@ -224,6 +224,14 @@ async fn plan_order(
     });
     if value != before {
         cx.admin.check_name_server_access().await?;
+    }
+    if before.is_some() && value.is_none() {
+        plan.risk(
+            cx,
+            &format!("topic {name}"),
+            &["topics", name, "order"],
+            &Risk::NoOrderConfig,
+        );
     }
     let settings = |value: &Option<String>| {
         Settings::from_iter(

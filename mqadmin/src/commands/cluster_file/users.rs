@@ -7,9 +7,10 @@ use minimq_protocol::internal::attributes::Owner;
 use serde_json::json;
 
 use super::format::{ClusterFile, PolicyEntry, User};
-use super::plan::{Plan, Request, signed_changes};
+use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::context::Context;
+use crate::operations::topics::signed_changes;
 use crate::queries::settings::{Settings, of_attributes};
 
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {

@@ -13,6 +13,7 @@ use super::routes::wait_for_routes;
 use super::session::{Session, taken_over};
 use super::survey::Survey;
 use crate::failure::Failure;
+use crate::operations::order_config::parts;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
@@ -261,17 +262,13 @@ impl Planner<'_> {
         let is_active = self.session.is_active(self.set);
         match self.direction {
             Direction::Drain => {
-                let mut parts = self
+                let config = self
                     .survey
                     .order_configs
                     .get(topic)
-                    .into_iter()
-                    .flat_map(|config| config.split(';'));
+                    .map_or("", String::as_str);
                 is_active && own.write > 0
-                    || parts.any(|part| {
-                        part.split_once(':')
-                            .is_some_and(|(set, count)| set == self.set && count != "0")
-                    })
+                    || parts(config).any(|(set, count)| set == self.set && count > 0)
             }
             Direction::Resume => {
                 let is_leaving = entry

@@ -8,7 +8,7 @@ use minimq_protocol::internal::catalog::entries::{
 use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
 
 use super::fitness::Fitness;
-use super::routes::{KeyMapping, store_order_configs, wait_for_routes};
+use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};
 use super::session::{Session, not_yet, taken_over};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
@@ -295,6 +295,10 @@ impl Session<'_> {
     /// Fails if these changes cannot begin yet.
     async fn check(&self, moves: &[Move]) -> Result<(), Failure> {
         let mut open = Vec::from_iter(moves.iter().filter(|one| !one.seen.is_paused()));
+        // A topic that is paused already must not wait for them.
+        if !open.is_empty() && open.len() == moves.len() {
+            check_name_servers(self).await?;
+        }
         self.check_fitness(&open).await?;
         open.retain(|one| one.pauses());
         let (mut running, lag): (Vec<_>, Vec<_>) = self

@@ -72,6 +72,9 @@ pub(crate) async fn resize_to(
     report::warn(&format!(
         "topic {topic} is ordered, so this takes the steps of `mqadmin topic resize`. That command has the options for them"
     ));
+    if cx.dry_run {
+        cx.planned_resizes.borrow_mut().push(topic.to_owned());
+    }
     let args = ScalingArgs::implied(cluster);
     let session = &Session::begin(cx, &args).await?;
     let resized = run_to(session, topic, |_, entry| {

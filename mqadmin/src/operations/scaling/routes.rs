@@ -1,16 +1,18 @@
 //! What producers get from the name servers. Each has its own routes, so all of them are asked, also those
-//! that the command line does not name.
+//! that the command line does not name. A change begins only if all of them give out routes. One that fails later is passed over,
+//! because producers get nothing from it either, and sends may be paused.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use minimq_protocol::Command;
-use minimq_protocol::body::{BodyError, TopicRouteData};
+use minimq_protocol::body::{BodyError, KvTable, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetMetaDataResponse;
 
 use super::session::{Session, not_yet};
 use crate::failure::Failure;
-use crate::operations::order_config::{self, OtherSets, WriteQueues, with_queues};
+use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
@@ -25,28 +27,35 @@ pub(super) struct KeyMapping<'m> {
     pub(super) loses_a_set: bool,
 }
 
-pub(super) async fn order_configs(session: &Session<'_>) -> Result<OrderConfigs, Failure> {
-    // A name server that is down, or gives out no routes, would hold up the pause.
-    for server in name_servers(session).await? {
-        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "");
-        ask(session, &server, request).await?;
+impl KeyMapping<'_> {
+    /// `None` if the topic needs none.
+    fn order_config(&self, old: Option<&String>) -> Option<String> {
+        let old = old.map(String::as_str).or(self.loses_a_set.then_some(""))?;
+        Some(with_queues(old, self.queues.clone(), OtherSets::Remove))
     }
-    Ok(session.cx.admin.list_kv(ORDER_NAMESPACE).await?)
 }
 
-async fn order_config_at(
-    session: &Session<'_>,
-    server: &str,
-    topic: &str,
-) -> Result<Option<String>, Failure> {
-    let request = Command::request(request::GET_KV_CONFIG)
-        .with_ext("namespace", ORDER_NAMESPACE)
-        .with_ext("key", topic);
-    Ok(ask(session, server, request)
+pub(super) async fn check_name_servers(session: &Session<'_>) -> Result<(), Failure> {
+    for server in name_servers(session).await {
+        route_at(session, &server, "").await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn order_configs(session: &Session<'_>) -> Result<OrderConfigs, Failure> {
+    let mut all = OrderConfigs::new();
+    for server in working_name_servers(session).await? {
+        all.extend(order_configs_at(session, &server).await?);
+    }
+    Ok(all)
+}
+
+async fn order_configs_at(session: &Session<'_>, server: &str) -> Result<OrderConfigs, Failure> {
+    let request =
+        Command::request(request::GET_KVLIST_BY_NAMESPACE).with_ext("namespace", ORDER_NAMESPACE);
+    Ok(ask(session, server, request, KvTable::from_json)
         .await?
-        .ext
-        .get("value")
-        .map(str::to_owned))
+        .table)
 }
 
 /// Waits until all name servers give out the new order configurations. Returns whether one had to be changed.
@@ -55,37 +64,37 @@ pub(super) async fn store_order_configs(
     mappings: &[KeyMapping<'_>],
 ) -> Result<bool, Failure> {
     let mut has_changed = false;
-    for KeyMapping {
-        topic,
-        queues,
-        loses_a_set,
-    } in mappings
-    {
-        let store = async || {
-            let old = session.cx.admin.order_config(topic).await?;
-            if old.is_none() && !loses_a_set {
-                return Ok(());
+    let store = async || {
+        let old = order_configs(session).await?;
+        let new = OrderConfigs::from_iter(mappings.iter().filter_map(|mapping| {
+            let config = mapping.order_config(old.get(mapping.topic))?;
+            Some((mapping.topic.to_owned(), config))
+        }));
+        for server in working_name_servers(session).await? {
+            let lacking = async || {
+                let stored = order_configs_at(session, &server).await?;
+                let lacking = new
+                    .iter()
+                    .filter(|(topic, config)| stored.get(*topic) != Some(config));
+                Ok::<_, Failure>(Vec::from_iter(lacking))
+            };
+            for (topic, config) in lacking().await? {
+                has_changed = true;
+                let request = Command::request(request::PUT_KV_CONFIG)
+                    .with_ext("namespace", ORDER_NAMESPACE)
+                    .with_ext("key", topic)
+                    .with_ext("value", config);
+                ask(session, &server, request, |_| Ok(())).await?;
             }
-            let new = Some(with_queues(
-                &old.unwrap_or_default(),
-                queues.clone(),
-                OtherSets::Remove,
-            ));
-            for server in name_servers(session).await? {
-                if order_config_at(session, &server, topic).await? != new {
-                    has_changed = true;
-                    order_config::store(session.cx, topic, new.as_deref()).await?;
-                    if order_config_at(session, &server, topic).await? != new {
-                        return not_yet(format!(
-                            "the name server {server} lacks the order configuration of {topic}: name it in -n"
-                        ));
-                    }
-                }
+            if let Some((topic, _)) = lacking().await?.first() {
+                return not_yet(format!(
+                    "the name server {server} lacks the order configuration of {topic}"
+                ));
             }
-            Ok(())
-        };
-        session.until(store).await?;
-    }
+        }
+        Ok(())
+    };
+    session.until(store).await?;
     Ok(has_changed)
 }
 
@@ -94,42 +103,79 @@ pub(super) async fn wait_for_routes(
     session: &Session<'_>,
     topics: &BTreeMap<&str, WriteQueues<'_>>,
 ) -> Result<(), Failure> {
-    for server in session.until(async || name_servers(session).await).await? {
-        for (topic, wanted) in topics {
-            // A lost set is missing from the routes, or a slave keeps its old queues there.
-            let mut wanted = wanted.clone();
-            wanted.retain(|set, _| !session.is_lost(set));
-            session
-                .until(async || {
-                    let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
-                    let route = body_or_default(&server, &ask(session, &server, request).await?, TopicRouteData::from_json)?;
-                    let counts = route.queue_datas.iter().map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
-                    // Another cluster may have a topic of this name.
-                    let found: WriteQueues<'_> = counts.filter(|(set, count)| *count > 0 && session.set(set).is_ok() && !session.is_lost(set)).collect();
-                    if found != wanted {
-                        return not_yet(format!("the name server {server} gives {topic} the queues {found:?}, not {wanted:?}"));
-                    }
-                    Ok(())
-                })
-                .await?;
+    let check = async || {
+        for server in working_name_servers(session).await? {
+            for (topic, wanted) in topics {
+                check_route(session, &server, topic, wanted.clone()).await?;
+            }
         }
+        Ok(())
+    };
+    session.until(check).await
+}
+
+async fn check_route(
+    session: &Session<'_>,
+    server: &str,
+    topic: &str,
+    mut wanted: WriteQueues<'_>,
+) -> Result<(), Failure> {
+    let route = route_at(session, server, topic).await?;
+    let counts = route
+        .queue_datas
+        .iter()
+        .map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
+    // Another cluster may have a topic of this name.
+    let mut found: WriteQueues<'_> = counts
+        .filter(|(set, count)| *count > 0 && session.set(set).is_ok())
+        .collect();
+    // A lost set is missing from the routes, or a slave keeps its old queues there.
+    found.retain(|set, _| !session.is_lost(set));
+    wanted.retain(|set, _| !session.is_lost(set));
+    if found != wanted {
+        return not_yet(format!(
+            "the name server {server} gives {topic} the queues {found:?}, not {wanted:?}"
+        ));
     }
     Ok(())
 }
 
-async fn name_servers(session: &Session<'_>) -> Result<BTreeSet<String>, Failure> {
+async fn route_at(
+    session: &Session<'_>,
+    server: &str,
+    topic: &str,
+) -> Result<TopicRouteData, Failure> {
+    let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
+    ask(session, server, request, TopicRouteData::from_json).await
+}
+
+/// Those that give out routes. Fails if none does.
+async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Failure> {
+    let (mut working, mut failures) = (Vec::new(), Vec::new());
+    for server in name_servers(session).await {
+        match route_at(session, &server, "").await {
+            Ok(_) => working.push(server),
+            Err(failure) if failure.is_denied() => return Err(failure),
+            Err(failure) => {
+                session.cx.reach.warn(format!("the name server {server} gave out no routes, so it was not checked: see to it with `mqadmin cluster health`"));
+                failures.push(failure);
+            }
+        }
+    }
+    match failures.pop() {
+        Some(failure) if working.is_empty() => Err(failure),
+        _ => Ok(working),
+    }
+}
+
+async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
     let mut servers = BTreeSet::from_iter(session.cx.admin.name_servers());
     let mut members = BTreeSet::new();
     for server in &servers {
-        let answer = session
-            .cx
-            .admin
-            .raw(
-                server,
-                Command::request(request::CONTROLLER_GET_METADATA_INFO),
-            )
-            .await?;
-        if let Ok(metadata) = answer.header::<GetMetaDataResponse<'_>>() {
+        let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
+        if let Ok(answer) = session.cx.admin.raw(server, request).await
+            && let Ok(metadata) = answer.header::<GetMetaDataResponse<'_>>()
+        {
             members.extend(
                 metadata
                     .peers
@@ -142,25 +188,21 @@ async fn name_servers(session: &Session<'_>) -> Result<BTreeSet<String>, Failure
     if members.len() > servers.len() {
         servers.extend(members);
     }
-    Ok(servers)
+    servers
 }
 
-/// "Not found" is no error.
-async fn ask(session: &Session<'_>, server: &str, request: Command) -> Result<Command, Failure> {
-    let answer = session.cx.admin.raw(server, request).await?;
-    match answer.code {
-        response::SUCCESS | response::QUERY_NOT_FOUND | response::TOPIC_NOT_EXIST => Ok(answer),
-        _ => Err(Failure::Refused(format!("{server}: {}", answer.remark()))),
-    }
-}
-
-fn body_or_default<T: Default>(
+/// "Not found" gives the default.
+async fn ask<T: Default>(
+    session: &Session<'_>,
     server: &str,
-    answer: &Command,
+    request: Command,
     read: fn(&[u8]) -> Result<T, BodyError>,
 ) -> Result<T, Failure> {
-    if answer.code != response::SUCCESS {
-        return Ok(T::default());
+    let answer = session.cx.admin.raw(server, request).await?;
+    let refused = |why: &dyn Display| Failure::Refused(format!("{server}: {why}"));
+    match answer.code {
+        response::SUCCESS => read(&answer.body).map_err(|error| refused(&error)),
+        response::QUERY_NOT_FOUND | response::TOPIC_NOT_EXIST => Ok(T::default()),
+        _ => Err(refused(&answer.remark())),
     }
-    read(&answer.body).map_err(|error| Failure::Refused(format!("{server}: {error}")))
 }

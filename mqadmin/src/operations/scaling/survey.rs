@@ -23,7 +23,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Waits for all name servers, and for the masters that they list.
+    /// Waits for the masters that the name servers list.
     pub(super) async fn take(session: &Session<'_>) -> Result<Self, Failure> {
         session
             .until(async || {
