@@ -17,6 +17,7 @@ use minimq_protocol::body::KvConfigTable;
 use minimq_remoting::cannot_listen;
 
 use crate::config::NamesrvConfig;
+use crate::consensus::Ending;
 use crate::handler::access_settings;
 use crate::server::NameServer;
 
@@ -97,35 +98,40 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
     shutdown.on_signals().map_err(text)?;
     // Kept as long as the server runs, because a request may change the log level.
     let logging = Arc::new(logging);
-    let level = logging.clone();
-    let running = NameServer::start_with(
-        config.clone(),
-        Box::new(move |update, keys| {
-            if update.changed("logLevel")
-                && let Err(error) = level.set_level(&keys.logging.level)
-            {
-                tracing::error!("{error}");
-            }
-        }),
-    )
-    .map_err(text)?;
-    let addr = running.local_addr();
-    tracing::info!("listening on {addr}");
-    ready::announce(format_args!(
-        "The Name Server boot success. serializeType=JSON, address {addr}"
-    ));
+    loop {
+        let level = logging.clone();
+        let running = NameServer::start_with(
+            config.clone(),
+            Box::new(move |update, keys| {
+                if update.changed("logLevel")
+                    && let Err(error) = level.set_level(&keys.logging.level)
+                {
+                    tracing::error!("{error}");
+                }
+            }),
+        )
+        .map_err(text)?;
+        let addr = running.local_addr();
+        tracing::info!("listening on {addr}");
+        ready::announce(format_args!(
+            "The Name Server boot success. serializeType=JSON, address {addr}"
+        ));
 
-    let end = tokio::select! {
-        reason = shutdown.requested() => {
-            tracing::info!("stopping: {reason}");
-            Ok(())
+        let ending = tokio::select! {
+            reason = shutdown.requested() => {
+                tracing::info!("stopping: {reason}");
+                None
+            }
+            ending = running.ended() => Some(ending),
+        };
+        let drain = Duration::from_millis(config.get().shutdown_drain_time.into());
+        program::close_connections(drain, running.stop(drain)).await;
+        match ending {
+            None => return Ok(()),
+            Some(Ending::Failed(reason)) => return Err(reason),
+            Some(Ending::Renewed(_)) => {}
         }
-        failure = running.failed() => Err(failure),
-    };
-    let drain = Duration::from_millis(config.get().shutdown_drain_time.into());
-    program::close_connections(drain, running.stop(drain)).await;
-    drop(logging);
-    end
+    }
 }
 
 fn text(error: impl std::fmt::Display) -> String {

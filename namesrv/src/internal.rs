@@ -7,6 +7,7 @@ use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
 
 pub use crate::catalog::LocalCatalogs;
+pub use crate::consensus::{Ending, Greeting, GreetingError, greet};
 use crate::server::Embedding;
 use crate::{NameServer, NamesrvConfig, Running, StartError};
 
@@ -29,18 +30,20 @@ pub fn start_with_silence(
 }
 
 /// As [`NameServer::start`]. With `users`, the name server checks access by the users of a broker on this machine, and
-/// its own account counts as an admin.
+/// its own account counts as an admin. With `set_size`, a new set gets its master as soon as so many members have reported.
 ///
 /// # Errors
 /// [`StartError`].
 pub fn start_with_users(
     config: Arc<Config<NamesrvConfig>>,
     users: Option<UserSettings>,
+    set_size: Option<usize>,
 ) -> Result<Running, StartError> {
     NameServer::start_embedded(
         config,
         Embedding {
             users,
+            set_size,
             ..Embedding::default()
         },
     )

@@ -39,8 +39,12 @@ impl Monitored for State {
             problems.add(
                 Impact::NotReady,
                 ProblemKind::Elections,
-                consensus.failure(),
+                consensus.ending().map(|ending| ending.to_string()),
             );
+            let is_joining = consensus.leader().is_some() && !consensus.is_voter();
+            let joining = is_joining
+                .then_some("this name server has no vote yet: it copies the log of the others");
+            problems.add(Impact::NotReady, ProblemKind::Elections, joining);
             // It still answers clients, and a leader needs the others, which may be started only when this one is ready.
             let leaderless = consensus
                 .leader()

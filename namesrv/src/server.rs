@@ -20,8 +20,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::NamesrvConfig;
-use crate::consensus::{self, Consensus, LogError};
-use crate::handler::{Handler, OnUpdate, State};
+use crate::consensus::{self, Brokers, Consensus, Ending, LogError};
+use crate::handler::{Handler, OnUpdate, State, follow_administrators};
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
 
@@ -71,6 +71,8 @@ pub(crate) struct Embedding {
     pub(crate) on_update: OnUpdate,
     pub(crate) silence_ms: i64,
     pub(crate) users: Option<UserSettings>,
+    /// See [`Brokers::with_set_size`].
+    pub(crate) set_size: Option<usize>,
 }
 
 impl Default for Embedding {
@@ -79,6 +81,7 @@ impl Default for Embedding {
             on_update: Box::new(|_, _| ()),
             silence_ms: consensus::SILENCE_MS,
             users: None,
+            set_size: None,
         }
     }
 }
@@ -118,6 +121,7 @@ impl NameServer {
             on_update,
             silence_ms,
             users,
+            set_size,
         } = embedding;
         let keys = config.to_arc();
         let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
@@ -143,7 +147,7 @@ impl NameServer {
                     peers,
                     &keys,
                     client,
-                    silence_ms,
+                    Brokers::with_silence(silence_ms).with_set_size(set_size),
                     access.is_some(),
                 )?)
             }
@@ -228,11 +232,35 @@ impl Running {
     }
 
     /// Returns the reason when this name server cannot take part in elections any more, and needs a new start.
-    pub(crate) async fn failed(&self) -> String {
+    #[doc(hidden)]
+    pub async fn ended(&self) -> Ending {
         match &self.state.consensus {
-            Some(consensus) => consensus.failed().await,
+            Some(consensus) => consensus.ended().await,
             None => std::future::pending().await,
         }
+    }
+
+    /// Why this name server has no part in elections at the moment.
+    #[doc(hidden)]
+    pub fn why_no_vote(&self) -> Option<String> {
+        let consensus = self.state.consensus.as_ref()?;
+        let general = match (consensus.leader(), consensus.is_voter()) {
+            (Some(_), true) => return None,
+            (Some(_), false) => "it is joining the other name servers",
+            (None, _) => "the name servers have no leader",
+        };
+        Some(
+            consensus
+                .formation_problem()
+                .unwrap_or_else(|| general.to_owned()),
+        )
+    }
+
+    /// Whether this name server knows of a catalog for the cluster.
+    #[doc(hidden)]
+    pub fn has_catalog(&self, cluster: &str) -> bool {
+        let consensus = self.state.consensus.as_ref();
+        consensus.is_some_and(|consensus| consensus.clusters_with_catalog().contains(cluster))
     }
 
     /// Stops accepting, gives open requests up to `drain` to end, and closes all connections. Returns how many
@@ -275,6 +303,8 @@ impl Running {
         }
         if let Some(access) = &self.state.access {
             tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));
+            let follows = follow_administrators(self.state.clone());
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(follows));
         }
     }
 

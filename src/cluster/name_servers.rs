@@ -111,5 +111,6 @@ pub(super) fn start_one(
     Ok(start_with_users(
         Arc::new(Config::load(&sources)?),
         setup.users.clone(),
+        None,
     )?)
 }

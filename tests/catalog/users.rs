@@ -556,3 +556,36 @@ fn the_first_master_with_users_gives_them_to_a_catalog_without_any() {
     cluster.start("b");
     assert!(!admits(&cluster, "b", LEAVER) && admits(&cluster, "b", OPERATOR));
 }
+
+#[test]
+fn the_name_servers_follow_the_password_of_a_super_user() {
+    let cluster = Setup::sets("a").users().start();
+    let change_as = |secret| {
+        cluster
+            .run_as(
+                Account {
+                    name: OPERATOR.name,
+                    secret,
+                },
+                "updateKvConfig -s a -k b -v c",
+            )
+            .status
+    };
+    assert_eq!(change_as(OPERATOR.secret), 0);
+    cluster.ok("user create normal -p secret-of-normal");
+    cluster.ok("user alter operator -p the-new-secret");
+    WAIT.until("the new password counts", || {
+        change_as("the-new-secret") == 0
+    });
+    assert_eq!(change_as(OPERATOR.secret), 3);
+    let normal = Account {
+        name: "normal",
+        secret: "secret-of-normal",
+    };
+    assert_eq!(
+        cluster
+            .run_as(normal, "updateKvConfig -s a -k b -v c")
+            .status,
+        3
+    );
+}

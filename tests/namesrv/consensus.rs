@@ -299,40 +299,116 @@ fn metrics_say_whether_a_name_server_knows_a_leader() {
     leaderless_becomes("1");
 }
 
-#[test]
-fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id() {
+/// What the name server at this index says about itself.
+fn hello(servers: &[NameServer], index: usize) -> serde_json::Value {
+    let header = AgreeRequest {
+        step: "hello",
+        to: &format!("n{index}"),
+        store: None,
+    };
+    let answer = servers[index]
+        .peer()
+        .call(Command::request_with(request::AGREE, &header));
+    serde_json::from_slice(&answer.body).unwrap()
+}
+
+/// Three name servers that all have the entry that names the members.
+fn formed_group() -> (String, Vec<String>, Vec<NameServer>) {
     let (list, addrs) = peers(&[0, 1, 2]);
-    let mut servers = start_all(&list, &addrs);
+    let servers = start_all(&list, &addrs);
     leader(&servers);
-    // A name server may know the leader before it has the entry that names the members.
-    for (server, to) in servers.iter().zip(["n0", "n1", "n2"]) {
+    for index in 0..3 {
         WAIT.until("the members", || {
-            let header = AgreeRequest {
-                step: "hello",
-                to,
-                store: None,
-            };
-            let request = Command::request_with(request::AGREE, &header);
-            let answer = server.peer().call(request);
-            let hello: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
-            (hello["members"].as_object()?.len() == 3).then_some(())
+            (hello(&servers, index)["members"].as_object()?.len() == 3).then_some(())
         });
     }
-    // The first one would begin a new group, if it did not ask the others.
-    drop(servers.remove(0));
-    let empty = start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]);
-    WAIT.until("the advice", || {
-        empty
+    (list, addrs, servers)
+}
+
+/// Waits until the name server at this index has begun a new log and has its vote. Returns its id in Raft.
+fn rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
+    servers[index].program.says(&format!("n{index} {cause}"));
+    WAIT.until("its second start", || {
+        servers[index]
             .program
-            .log()
-            .contains("Start this name server with an id that none had, as n3")
-            .then_some(())
+            .output()
+            .matches("boot success")
+            .count()
+            == 2
     });
-    assert!(is_diagnosed(&empty));
+    let member = hello(servers, index)["member"].to_string();
+    WAIT.until("its vote", || {
+        let members = hello(servers, index)["members"].as_object()?.clone();
+        (members.len() == 3 && members.contains_key(&member)).then_some(())
+    });
+    member
+}
+
+#[test]
+fn a_name_server_that_lost_its_store_rejoins_and_its_old_store_is_never_readmitted() {
+    let (list, addrs, mut servers) = formed_group();
+    // The first one would begin a new group, if it did not ask the others.
+    let old_store = servers.remove(0).stop();
+    servers.insert(0, start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]));
+    let second = rejoined(&servers, 0, "has lost its store");
+    assert_ne!(second, "0");
+
+    drop(servers.remove(0));
+    servers.insert(0, start(old_store, &list, 0, &addrs[0]));
+    let third = rejoined(&servers, 0, "has the store of a member that was replaced");
+    assert!(third != "0" && third != second);
+    servers.truncate(2);
+    elect_first(&servers);
+}
+
+#[test]
+fn a_name_server_whose_store_was_restored_rejoins() {
+    let (list, addrs, mut servers) = formed_group();
+    let follower = if leader(&servers) == addrs[2] { 1 } else { 2 };
+    let files = walk(servers[follower].folder.path());
+    let log = files
+        .into_iter()
+        .find(|file| file.ends_with(format!("n{follower}/log")))
+        .unwrap();
+    let snapshot = std::fs::read(&log).unwrap();
+    elect_first(&servers);
+    WAIT.until("the follower has the election", || {
+        report(&servers[follower..=follower], 0, (0, 0), None).0 > 0
+    });
+    let folder = servers.remove(follower).stop();
+    std::fs::write(log, snapshot).unwrap();
+    servers.insert(
+        follower,
+        start(folder, &list, follower as u64, &addrs[follower]),
+    );
+    rejoined(&servers, follower, "has an older store");
+    WAIT.until("it has the election again", || {
+        report(&servers[follower..=follower], 0, (0, 0), None).0 > 0
+    });
+}
+
+fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
+    let entries = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    entries
+        .flat_map(|path| {
+            if path.is_dir() {
+                walk(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}
+
+#[test]
+fn a_name_server_that_lost_its_store_can_be_replaced_by_one_with_a_new_id() {
+    let (list, addrs, mut servers) = formed_group();
+    drop(servers.remove(0));
     WAIT.until("the others to have a leader", || {
         (!servers.iter().any(is_diagnosed)).then_some(())
     });
-    drop(empty);
 
     let list = list.replace("n0-", "n3-");
     let folders: Vec<TempDir> = servers.into_iter().map(NameServer::stop).collect();
@@ -345,6 +421,17 @@ fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id(
         logs.contains("agree from now on").then_some(())
     });
     leader(&servers);
+}
+
+#[test]
+fn two_name_servers_that_lost_their_stores_are_named_and_found_no_second_group() {
+    let (list, addrs, mut servers) = formed_group();
+    let survivor = servers.remove(2).stop();
+    drop(servers);
+    let mut servers = start_all(&list, &addrs[..2]);
+    servers.push(start(survivor, &list, 2, &addrs[2]));
+    servers[0].program.says("remove the Raft log of each");
+    assert!(is_diagnosed(&servers[0]));
 }
 
 #[test]

@@ -48,6 +48,29 @@ impl CatalogUsers {
         users.set_origin(catalog.version.clone());
         Self { users, trouble }
     }
+
+    /// The Super users of these catalogs, but not `except`. A name that has different passwords in them is left out.
+    pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
+        let mut all = Users::default();
+        let mut ambiguous = Vec::new();
+        let users = catalogs
+            .iter()
+            .flat_map(|catalog| Self::of(catalog).users.by_name);
+        for (name, user) in
+            users.filter(|(name, user)| user.is_super && Some(name.as_str()) != except)
+        {
+            let known = all
+                .by_name
+                .entry(name.clone())
+                .or_insert_with(|| user.clone());
+            if known.password != user.password {
+                ambiguous.push(name);
+            }
+            known.is_enabled |= user.is_enabled;
+        }
+        all.by_name.retain(|name, _| !ambiguous.contains(name));
+        all
+    }
 }
 
 fn unreadable(name: &str) -> String {

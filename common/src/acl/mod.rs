@@ -31,6 +31,7 @@ mod policy;
 mod right;
 mod rights;
 mod rules;
+mod servers;
 mod settings;
 mod user_file;
 mod users;
@@ -173,6 +174,8 @@ struct Stored {
     account_files: Option<Files>,
     accounts: Rules,
     user_file: Option<UserFile>,
+    /// Users that no request can change here: the servers of a node, or at a name server the administrators of its catalogs.
+    fixed_users: Users,
 }
 
 impl Stored {
@@ -181,6 +184,7 @@ impl Stored {
         if let Some(file) = &self.user_file {
             rules.add_users(&file.users);
         }
+        rules.add_users(&self.fixed_users);
         rules
     }
 
@@ -240,6 +244,7 @@ impl AccessControl {
         }
         if let Some(users) = &users {
             stored.user_file = Some(UserFile::open(&users.file)?);
+            stored.fixed_users = servers::read_beside(&users.file)?;
         }
         settings.admin_codes.sort_unstable();
         let control = Self {
@@ -278,6 +283,16 @@ impl AccessControl {
             names.join(" and ")
         )
     })
+    }
+
+    /// Puts these users in force, each in the place of an account with its name. They replace those of an earlier call.
+    #[doc(hidden)]
+    pub fn set_fixed_users(&self, users: Users) {
+        let mut stored = self.stored.lock();
+        if stored.fixed_users != users {
+            stored.fixed_users = users;
+            self.put_in_force(&stored);
+        }
     }
 
     /// Tells when other rules have come into force.

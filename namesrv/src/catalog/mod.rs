@@ -2,7 +2,7 @@
 //!
 //! * `state`: the maps, and the commands that change them · `rules`: which requests become commands
 //! * `server`: answers requests at the leader · `updates`: what readers get · `followers`: what broker sets have applied
-//! * `local`: the same server without Raft, for simulations · `inactive_sets`, `order`: the only values that a name server reads
+//! * `local`: the same server without Raft, for simulations · `inactive_sets`, `order`, `users`: the only values that a name server reads
 //!
 //! `consensus` replicates the commands.
 
@@ -16,6 +16,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod users;
 
 pub use local::LocalCatalogs;
 pub(crate) use order::OrderChange;

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use minimq_common::acl::internal::AuditedChange;
 use minimq_common::clock::Clock;
@@ -15,14 +16,16 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::ALLOWED_SILENCE_FIELD;
 use minimq_remoting::Answers;
+use openraft::LogIdOptionExt;
 use openraft::error::{CheckIsLeaderError, RaftError};
 use openraft::raft::AppendEntriesResponse;
 use openraft::storage::Snapshot;
 use serde::Serialize;
 
 use super::Consensus;
-use super::network::{Hello, step};
+use super::network::{CONFIRMED_FIELD, Hello, step};
 use super::peers::ServerId;
+use super::renewal::Unfit;
 use super::state::BrokerSet;
 
 /// Maximum size of a request other than a snapshot, bytes.
@@ -233,8 +236,18 @@ impl Consensus {
         match header.step {
             step::APPEND => {
                 let asked = serde_json::from_slice(&request.body)?;
+                let confirmed = request
+                    .ext
+                    .get(CONFIRMED_FIELD)
+                    .map(str::parse)
+                    .transpose()?;
+                if self.has_lost_entries(&asked, confirmed) {
+                    self.unfit.send_replace(Some(Unfit::OutdatedLog));
+                    return refuse(format!("{id} {}", Unfit::OutdatedLog));
+                }
                 let answer = raft.append_entries(asked).await?;
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                    self.has_had_leader.store(true, Ordering::Relaxed);
                     self.is_led();
                 }
                 json(&answer)
@@ -268,10 +281,15 @@ impl Consensus {
     }
 
     fn hello(&self) -> Hello {
-        let members = self.raft.get().map(|raft| {
-            let metrics = raft.metrics().borrow().clone();
-            let members = metrics.membership_config.membership().nodes();
-            members.map(|(id, server)| (*id, server.clone())).collect()
+        let known = self
+            .raft
+            .get()
+            .map(|raft| raft.metrics().borrow().membership_config.clone());
+        let members = known.as_ref().map(|known| {
+            known
+                .nodes()
+                .map(|(id, server)| (*id, server.clone()))
+                .collect()
         });
         Hello {
             server: self.own.clone(),
@@ -281,6 +299,10 @@ impl Consensus {
             keeps_catalogs: true,
             has_orders: self.applied_catalogs().orders().next().is_some(),
             checks_access: self.catalog_server.checks_access,
+            member: Some(self.member),
+            leads: self.leader() == Some(self.id),
+            membership_index: known.and_then(|known| known.log_id().index()),
+            time_ms: Some(Clock::system().now_ms()),
         }
     }
 
@@ -288,10 +310,12 @@ impl Consensus {
     pub(crate) fn leader(&self) -> Option<ServerId> {
         let now = self.raft.get()?.metrics().borrow().clone();
         // openraft keeps a leader that has lost its majority until it hears of a newer one.
-        let is_cut_off = now.current_leader == Some(self.id.0)
+        let is_cut_off = now.current_leader == Some(self.member)
             && now.millis_since_quorum_ack.is_none_or(|ms| ms > CUT_OFF_MS);
         let works = now.running_state.is_ok() && !is_cut_off;
-        now.current_leader.filter(|_| works).map(ServerId)
+        now.current_leader
+            .filter(|_| works)
+            .map(ServerId::of_member)
     }
 
     fn metadata(&self, done: Command) -> Command {
@@ -337,7 +361,9 @@ impl Consensus {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(error)) => {
                 let leader = match error {
-                    CheckIsLeaderError::ForwardToLeader(to) => to.leader_id.map(ServerId),
+                    CheckIsLeaderError::ForwardToLeader(to) => {
+                        to.leader_id.map(ServerId::of_member)
+                    }
                     CheckIsLeaderError::QuorumNotEnough(_) => None,
                 };
                 not_leader(match leader {

@@ -83,15 +83,21 @@ impl Consensus {
             .membership()
             .voter_ids()
             .filter(|id| *id != leader);
-        let Some(rank) = followers.position(|id| id == self.id.0) else {
+        let Some(rank) = followers.position(|id| id == self.member) else {
             return false;
         };
         let is_silent = || self.led_at.lock().elapsed() > PROBE_AFTER + STAGGER * rank as u32;
         if !is_silent() || !self.brokers.lock().watches_any() {
             return false;
         }
-        let answer = timeout(PROBE_TIMEOUT, self.network.hello(ServerId(leader))).await;
-        !matches!(answer, Ok(Ok(_))) && is_silent()
+        let answer = timeout(
+            PROBE_TIMEOUT,
+            self.network.hello(ServerId::of_member(leader)),
+        )
+        .await;
+        let lives =
+            matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::of_member(leader)) == leader);
+        !lives && is_silent()
     }
 
     fn time_for_disk(&self) -> Duration {
@@ -101,7 +107,7 @@ impl Consensus {
     fn is_due(&self, raft: &Raft<Types>, chance: Duration) -> bool {
         let now = raft.metrics().borrow().clone();
         let mut voters = now.membership_config.membership().voter_ids();
-        let may_ask = now.state != ServerState::Leader && voters.any(|id| id == self.id.0);
+        let may_ask = now.state != ServerState::Leader && voters.any(|id| id == self.member);
         // While the log is written, the leader's requests wait.
         if !may_ask || self.log.is_writing() {
             self.is_led();
@@ -117,12 +123,12 @@ impl Consensus {
     async fn canvass(&self, raft: &Raft<Types>) -> Canvass {
         let now = raft.metrics().borrow().clone();
         let last = self.log.read(super::log::Content::last);
-        let request = VoteRequest::new(Vote::new(now.current_term + 1, self.id.0), last);
+        let request = VoteRequest::new(Vote::new(now.current_term + 1, self.member), last);
         let members = now.membership_config.membership();
         let mut calls = JoinSet::new();
-        for id in members.voter_ids().filter(|id| *id != self.id.0) {
+        for id in members.voter_ids().filter(|id| *id != self.member) {
             let server = members.get_node(&id).cloned().unwrap_or_default();
-            let (peer, request) = (self.network.peer(ServerId(id), &server), request.clone());
+            let (peer, request) = (self.network.peer(id, &server), request.clone());
             calls.spawn(async move { peer.ask_vote(&request, SLOWEST_SYNC).await });
         }
         let mut missing = members.voter_ids().count() / 2;

@@ -111,17 +111,12 @@ impl Consensus {
                 .change_order(self, topic, change)
                 .await?
         } else {
-            let members = self
-                .started_raft()?
-                .metrics()
-                .borrow()
-                .membership_config
-                .clone();
-            let server = members
-                .membership()
-                .get_node(&leader.0)
+            let now = self.started_raft()?.metrics().borrow().clone();
+            let mut members = now.membership_config.nodes();
+            let (member, server) = members
+                .find(|(id, _)| Some(**id) == now.current_leader)
                 .ok_or_else(|| self.no_leader())?;
-            let peer = self.network.peer(leader, server);
+            let peer = self.network.peer(*member, server);
             peer.call(step::ORDER, &(topic, change), CHANGE_TIME)
                 .await
                 .map_err(Refusal::uncertain)?
@@ -207,7 +202,7 @@ impl CommandLog for Consensus {
             .membership_config
             .clone();
         let mut ids: BTreeSet<ServerId> = self.peers.ids().collect();
-        ids.extend(membership.nodes().map(|(id, _)| ServerId(*id)));
+        ids.extend(membership.nodes().map(|(id, _)| ServerId::of_member(*id)));
         ids.remove(&self.id);
         for id in ids {
             let hello = self.network.hello(id).await.map_err(|error| {

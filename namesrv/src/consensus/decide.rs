@@ -167,7 +167,7 @@ pub(super) fn decide(
 }
 
 /// Elects the first master of a set.
-fn first(there: &BTreeMap<i64, &Heartbeat>) -> Decision {
+pub(super) fn first(there: &BTreeMap<i64, &Heartbeat>) -> Decision {
     let Some(zero) = there.get(&0).filter(|zero| zero.electable) else {
         return Decision::Nobody(Why::NoFirst);
     };

@@ -19,6 +19,9 @@ pub(super) trait Folder: Debug + Send + Sync {
 
     /// Makes the names of files durable.
     fn sync(&self) -> io::Result<()>;
+
+    /// Lets another user have the folder.
+    fn unlock(&self) {}
 }
 
 /// A file of that folder.
@@ -61,7 +64,7 @@ impl RealFolder {
 impl Drop for RealFolder {
     fn drop(&mut self) {
         // Closing is not enough while a child process that is being started has the descriptor too.
-        let _ = self.handle.unlock();
+        self.unlock();
     }
 }
 
@@ -88,6 +91,10 @@ impl Folder for RealFolder {
 
     fn sync(&self) -> io::Result<()> {
         self.handle.sync_all()
+    }
+
+    fn unlock(&self) {
+        let _ = self.handle.unlock();
     }
 }
 

@@ -1,9 +1,10 @@
 //! Forms the Raft group from `controllerDLegerPeers`, once all peers are reachable and have the same list. This
-//! prevents two separate groups, and a second vote by a name server that lost its store.
+//! prevents two separate groups. Afterwards the leader keeps the voters in line with that list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::{ChangeMembers, Raft, RaftMetrics};
@@ -17,7 +18,7 @@ use super::payload::AnyCommand;
 use super::peers::ServerId;
 use super::state::{Change, Command};
 use super::storage::Storage;
-use super::{Consensus, Server, Types, timing};
+use super::{Consensus, Ending, Server, Types, timing};
 
 /// Interval at which the leader commits changes and each name server checks the membership.
 pub(super) const ROUND: Duration = Duration::from_millis(500);
@@ -52,19 +53,31 @@ impl Told {
 impl Consensus {
     /// Runs this member of the group until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        tokio::select! {
+        let ending = tokio::select! {
             biased;
-            () = stop.cancelled() => {}
-            reason = self.take_part() => {
-                let failure = format!(
-                    "this name server cannot take part in elections until it is started again; check its controllerStorePath: {reason}"
-                );
-                tracing::error!("{failure}");
-                self.failure.send_replace(Some(failure));
-            }
-            () = self.watch_sets() => {}
+            () = stop.cancelled() => return,
+            ending = self.renew_when_unfit() => ending,
+            reason = self.take_part() => Ending::of_store(reason),
+            () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
+        };
+        match &ending {
+            Ending::Failed(message) => tracing::error!("{message}"),
+            Ending::Renewed(message) => tracing::warn!("{message}"),
         }
+        self.ending.send_replace(Some(ending));
+    }
+
+    /// Whether this name server has a vote in a group that is not changing its voters.
+    pub(crate) fn is_voter(&self) -> bool {
+        let known = self.machine.membership();
+        let members = known.membership();
+        members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.member)
+    }
+
+    /// What keeps the members of the group from matching the list of peers.
+    pub(crate) fn formation_problem(&self) -> Option<String> {
+        self.formation_problem.lock().clone()
     }
 
     /// Returns the reason if Raft ends.
@@ -75,7 +88,7 @@ impl Consensus {
             tokio::time::sleep(ROUND).await;
         }
         let started = Raft::new(
-            self.id.0,
+            self.member,
             Arc::new(timing()),
             self.network.clone(),
             Storage {
@@ -85,9 +98,14 @@ impl Consensus {
             self.machine.clone(),
         );
         let raft = match started.await {
-            Ok(raft) => self.raft.get_or_init(|| raft),
+            Ok(raft) => raft,
             Err(error) => return error.to_string(),
         };
+        // Until Raft's task has run, its metrics name no members, as if the log were empty. It answers only afterwards.
+        if let Err(error) = raft.with_raft_state(|_| ()).await {
+            return error.to_string();
+        }
+        let raft = self.raft.get_or_init(|| raft);
         tokio::select! {
             reason = self.make_rounds(raft) => reason,
             never = self.keep_membership(raft, told) => match never {},
@@ -100,7 +118,9 @@ impl Consensus {
     async fn keep_membership(&self, raft: &Raft<Types>, mut told: Told) -> Infallible {
         loop {
             let now = raft.metrics().borrow().clone();
-            told.tell(self.form(raft, &now).await.err());
+            let problem = self.form(raft, &now).await.err();
+            self.formation_problem.lock().clone_from(&problem);
+            told.tell(problem);
             tokio::time::sleep(ROUND).await;
         }
     }
@@ -114,12 +134,12 @@ impl Consensus {
             }
             if now.current_leader != leader {
                 leader = now.current_leader;
-                match leader.map(ServerId) {
+                match leader.map(ServerId::of_member) {
                     Some(id) => tracing::info!("{id} leads the name servers"),
                     None => tracing::warn!("no name server leads the others"),
                 }
             }
-            if leader == Some(self.id.0) {
+            if leader == Some(self.member) {
                 self.write_news(raft).await;
             } else {
                 let (now, mut brokers) = (self.now_ms(), self.brokers.lock());
@@ -151,49 +171,79 @@ impl Consensus {
 
     /// Makes the group's membership match the peer list. An error says what prevents that.
     async fn form(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
-        let voters: BTreeSet<u64> = now.membership_config.membership().voter_ids().collect();
-        let wanted: BTreeSet<u64> = self.peers.ids().map(|id| id.0).collect();
-        let leads = now.current_leader == Some(self.id.0);
-        // A change has two steps. A leader that was lost after the first has left the old and the new voters.
-        let is_joint = now.membership_config.membership().get_joint_config().len() > 1;
-        if voters == wanted && !is_joint || !voters.is_empty() && !leads {
-            return Ok(());
+        let known = &now.membership_config;
+        if known.voter_ids().next().is_none() {
+            return self.found_or_join(raft, now).await;
         }
+        if now.current_leader == Some(self.member) {
+            return self.keep_voters(raft, now).await;
+        }
+        // No leader sends anything to a member that was replaced.
+        if !self.has_had_leader.load(Ordering::Relaxed)
+            && let Ok(hellos) = self.ask_all().await
+            && let Some(cause) = self.check_slot(known, &hellos)
+        {
+            self.unfit.send_replace(Some(cause));
+        }
+        Ok(())
+    }
+
+    /// On a name server with an empty log.
+    async fn found_or_join(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
         let hellos = self.ask_all().await?;
-        let servers = hellos.iter().map(|(id, hello)| (*id, hello.server.clone()));
-        let servers: BTreeMap<u64, Server> = servers.collect();
-        if !voters.is_empty() {
-            return self.change(raft, now, &hellos, servers).await;
-        }
-        let known = hellos.values().filter_map(|hello| hello.members.as_ref());
-        let Some(members) = known.clone().find(|members| !members.is_empty()) else {
+        let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
+        let Some(members) = groups.find(|members| !members.is_empty()) else {
             // All peers are new, so one of them initialises the group.
-            if wanted.first() == Some(&self.id.0) {
-                let begun = raft.initialize(servers).await;
+            if self.peers.ids().next() == Some(self.id) {
+                let begun = raft.initialize(members_in(&hellos)).await;
                 begun.map_err(|error| error.to_string())?;
                 tracing::info!("the name servers {} agree from now on", self.peers);
             }
             return Ok(());
         };
-        match members.get(&self.id.0) {
-            Some(server) if *server != self.own => {
-                let next = members
-                    .keys()
-                    .chain(&wanted)
-                    .max()
-                    .map_or(0, |last| last + 1);
-                Err(format!(
-                    "{} had another store, and without it could vote twice. Start this name server with an id that none had, as n{next}: in its controllerDLegerSelfId, and in controllerDLegerPeers of all",
-                    self.id
-                ))
-            }
-            // The leader will add this name server.
-            _ => Ok(()),
+        if let Some(cause) = self.check_slot(&now.membership_config, &hellos) {
+            self.unfit.send_replace(Some(cause));
+            return Ok(());
         }
+        let has_predecessor = members
+            .iter()
+            .any(|(id, server)| ServerId::of_member(*id) == self.id && *server != self.own);
+        if !has_predecessor {
+            // The leader will add this name server.
+            return Ok(());
+        }
+        check_incarnations(&hellos)?;
+        if hellos.values().any(|hello| hello.leads) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} has lost its store, and joins when the others have a leader. If half of them or more have lost theirs, stop all, \
+             remove the Raft log of each (controllerStorePath), and start them again",
+            self.id
+        ))
+    }
+
+    /// On the leader.
+    async fn keep_voters(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
+        let members = now.membership_config.membership();
+        let slots: BTreeSet<ServerId> = members.voter_ids().map(ServerId::of_member).collect();
+        // A change has two steps. A leader that was lost after the first has left the old and the new voters.
+        let is_joint = members.get_joint_config().len() > 1;
+        if is_joint || slots != self.peers.ids().collect() {
+            return self.change(raft, now, &self.ask_all().await?).await;
+        }
+        // A voter that refuses its requests may have a successor. That one is merely down is logged already.
+        if members.voter_ids().any(|id| self.network.is_silent(id))
+            && let Ok(hellos) = self.ask_all().await
+            && members_in(&hellos).into_keys().ne(members.voter_ids())
+        {
+            return self.change(raft, now, &hellos).await;
+        }
+        Ok(())
     }
 
     /// Asks all name servers of the list, this one too.
-    async fn ask_all(&self) -> Result<BTreeMap<u64, Hello>, String> {
+    async fn ask_all(&self) -> Result<BTreeMap<ServerId, Hello>, String> {
         let mut hellos = BTreeMap::new();
         for (id, addr) in self.peers.iter() {
             let hello = self
@@ -214,7 +264,7 @@ impl Consensus {
             if hello.members.is_none() {
                 return Err(format!("{id} is starting"));
             }
-            hellos.insert(id.0, hello);
+            hellos.insert(id, hello);
         }
         Ok(hellos)
     }
@@ -224,16 +274,18 @@ impl Consensus {
         &self,
         raft: &Raft<Types>,
         now: &Metrics,
-        hellos: &BTreeMap<u64, Hello>,
-        servers: BTreeMap<u64, Server>,
+        hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
+        let servers = members_in(hellos);
+        if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
+            check_incarnations(hellos)?;
+        }
         let members = now.membership_config.membership();
         // No catalog may begin between this check and the admission.
         let paused = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
-                let checked =
-                    hello.check_keeps_catalogs(ServerId(*id), self.catalog_server.checks_access);
+                let checked = hello.check_keeps_catalogs(*id, self.catalog_server.checks_access);
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
@@ -241,11 +293,21 @@ impl Consensus {
             if members.get_node(id) == Some(server) {
                 continue;
             }
-            let elsewhere = hellos.get(id).and_then(|hello| hello.members.as_ref());
-            if members.get_node(id).is_some() || elsewhere.is_some_and(|all| !all.is_empty()) {
+            let slot = ServerId::of_member(*id);
+            let elsewhere = hellos.get(&slot).and_then(|hello| hello.members.as_ref());
+            if elsewhere.is_some_and(|all| !all.is_empty()) {
                 return Err(format!(
-                    "{} took part with another store, or in another group; start it with an id that none had, and an empty controllerStorePath",
-                    ServerId(*id)
+                    "{slot} took part with another store, or in another group; start it with an empty controllerStorePath"
+                ));
+            }
+            if *id == slot.0
+                && members
+                    .nodes()
+                    .any(|(other, _)| ServerId::of_member(*other) == slot)
+            {
+                check_incarnations(hellos)?;
+                return Err(format!(
+                    "{slot} has lost its store, and has yet to begin a new one"
                 ));
             }
             let joined = timeout(JOIN_TIME, raft.add_learner(*id, server.clone(), false)).await;
@@ -260,11 +322,20 @@ impl Consensus {
         {
             self.wait_for_copy(raft, *id).await?;
         }
-        let voters = ChangeMembers::ReplaceAllVoters(servers.into_keys().collect());
-        let changed = timeout(JOIN_TIME, raft.change_membership(voters, false)).await;
-        changed
-            .map_err(|late| late.to_string())?
-            .map_err(|error| error.to_string())?;
+        let lost_learners: BTreeSet<u64> = members
+            .learner_ids()
+            .filter(|id| !servers.contains_key(id))
+            .collect();
+        let removal =
+            (!lost_learners.is_empty()).then_some(ChangeMembers::RemoveNodes(lost_learners));
+        for change in removal.into_iter().chain([ChangeMembers::ReplaceAllVoters(
+            servers.into_keys().collect(),
+        )]) {
+            let changed = timeout(JOIN_TIME, raft.change_membership(change, false)).await;
+            changed
+                .map_err(|late| late.to_string())?
+                .map_err(|error| error.to_string())?;
+        }
         tracing::info!("the name servers {} agree from now on", self.peers);
         Ok(())
     }
@@ -282,9 +353,12 @@ impl Consensus {
             .wait(Some(JOIN_TIME))
             .metrics(has_log, "a learner")
             .await;
-        copied
-            .map(drop)
-            .map_err(|_| format!("{} has not copied the log yet", ServerId(learner)))
+        copied.map(drop).map_err(|_| {
+            format!(
+                "{} has not copied the log yet",
+                ServerId::of_member(learner)
+            )
+        })
     }
 
     fn news(&self) -> Vec<Command> {
@@ -319,6 +393,25 @@ impl Consensus {
                 Ok(Err(_)) | Err(_) => return,
             }
         }
+    }
+}
+
+/// The members that answer in the slots now.
+fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, Server> {
+    let members = hellos
+        .iter()
+        .map(|(slot, hello)| (hello.member(*slot), hello.server.clone()));
+    members.collect()
+}
+
+/// Earlier releases find no address for the id of an incarnation.
+fn check_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
+    match hellos.iter().find(|(_, hello)| hello.member.is_none()) {
+        Some((id, _)) => Err(format!(
+            "a name server has lost its store, and {id} is too old to take it back. Upgrade {id}, or give the lost one an id that none had: \
+             in its controllerDLegerSelfId, and in controllerDLegerPeers of all"
+        )),
+        None => Ok(()),
     }
 }
 

@@ -14,6 +14,8 @@ use super::suspicion::{STALL_MS, Watch};
 pub struct Brokers {
     /// A broker that was silent for longer counts as lost.
     pub(super) silence_ms: i64,
+    /// How many members each new set has, if that is known.
+    pub(super) set_size: Option<usize>,
     pub(super) last_report_ms: i64,
     /// Since when reports have come without a long gap.
     pub(super) awake_since_ms: i64,
@@ -89,9 +91,10 @@ impl Default for Brokers {
 }
 
 impl Brokers {
-    pub(super) fn with_silence(silence_ms: i64) -> Self {
+    pub(crate) fn with_silence(silence_ms: i64) -> Self {
         Self {
             silence_ms,
+            set_size: None,
             last_report_ms: 0,
             awake_since_ms: 0,
             sets: BTreeMap::new(),
@@ -99,6 +102,11 @@ impl Brokers {
             wanted: BTreeMap::new(),
             troubles: BTreeMap::new(),
         }
+    }
+
+    /// A new set gets its first master as soon as so many members have reported.
+    pub(crate) fn with_set_size(self, set_size: Option<usize>) -> Self {
+        Self { set_size, ..self }
     }
 
     /// Takes a broker's report. `agreed`: the store that the name servers know under its `brokerId`, which takes precedence over

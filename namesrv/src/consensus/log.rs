@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Folder, LogFile};
 use super::payload::{Agreed, catalog_command};
+use super::peers::ServerId;
 use super::{Server, Types};
 
 const NAME: &str = "log";
@@ -172,7 +173,7 @@ pub enum LogError {
     },
     /// Something that was synced cannot be read.
     #[error(
-        "{} is damaged at byte {at}, and this name server may have forgotten its vote. Move the file away, and start the name server with an id that no other had (controllerDLegerSelfId, and controllerDLegerPeers of all name servers)",
+        "{} is damaged at byte {at}, and this name server may have forgotten its vote. Move the file away, and start it again: it then copies the log from the other name servers",
         path.join(NAME).display()
     )]
     Damaged {
@@ -228,12 +229,10 @@ impl Log {
             failure: None,
         };
         match &content.owner {
-            None => {
-                let store = format!("{:016x}", fastrand::u64(..));
-                content.owner = Some((id, Server { store }));
-            }
-            Some((is, _)) if *is != id => {
-                return Err(LogError::Owner { path, is: *is, id });
+            None => content.owner = Some((id, Server::new())),
+            Some((member, _)) if ServerId::of_member(*member).0 != id => {
+                let is = ServerId::of_member(*member).0;
+                return Err(LogError::Owner { path, is, id });
             }
             Some(_) => {}
         }
@@ -244,6 +243,16 @@ impl Log {
             writer: Mutex::new(writer),
             sync_time: Mutex::default(),
         })
+    }
+
+    /// Replaces the file by the empty log of another member, for the next start. Each later write fails.
+    pub(super) fn renew(&self, member: u64) -> io::Result<()> {
+        let mut writer = self.writer.lock();
+        writer.replace(&[Record::Owner(member, Server::new())])?;
+        writer.failure = Some("the log belongs to a new member".to_owned());
+        // Tasks of the stopped name server may keep this value for a while.
+        writer.folder.unlock();
+        Ok(())
     }
 
     /// Reads the content.

@@ -6,6 +6,7 @@
 //! * `heard`: what brokers report · `news`: what the leader changes because of that
 //! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
+//! * `renewal`: how a name server that has lost its log joins again
 //! * `campaign`: when this name server asks to lead · `routes`: when its routes cannot be trusted
 //! * `payload`: what the log carries · `catalog`: how the catalogs of clusters use it
 //!
@@ -23,6 +24,7 @@ mod network;
 mod news;
 mod payload;
 pub mod peers;
+mod renewal;
 mod routes;
 pub mod state;
 mod storage;
@@ -47,6 +49,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use decide::SILENCE_MS;
 pub use heard::{Brokers, Refused};
 pub use log::LogError;
+pub use network::{Greeting, GreetingError, greet};
 
 use crate::catalog::CatalogServer;
 use crate::config::NamesrvConfig;
@@ -73,12 +76,41 @@ pub(crate) struct Server {
     store: String,
 }
 
+impl Server {
+    fn new() -> Self {
+        Self {
+            store: format!("{:016x}", fastrand::u64(..)),
+        }
+    }
+}
+
+/// Why a name server takes no part in the group any more. Each has a message for the operator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Ending {
+    /// It needs an operator.
+    #[error("{0}")]
+    Failed(String),
+    /// It has begun a new log, and only needs a new start.
+    #[error("{0}")]
+    Renewed(String),
+}
+
+impl Ending {
+    fn of_store(reason: impl std::fmt::Display) -> Self {
+        Self::Failed(format!(
+            "this name server cannot take part in elections until it is started again; check its controllerStorePath: {reason}"
+        ))
+    }
+}
+
 /// Maximum number of concurrent requests from other servers.
 const TURNS: usize = 64;
 
 /// This name server's member of the Raft group.
 pub(crate) struct Consensus {
     id: ServerId,
+    /// Its id in Raft.
+    member: u64,
     own: Server,
     /// Distinguishes this process from others with the same id.
     run: u64,
@@ -105,8 +137,12 @@ pub(crate) struct Consensus {
     in_doubt: ArcSwap<BTreeSet<String>>,
     /// Other name servers have order configurations, and this one has no catalog yet.
     lacks_orders: AtomicBool,
-    /// Why this name server takes no part any more.
-    failure: watch::Sender<Option<String>>,
+    /// Whether a leader has sent entries or a heartbeat since the start.
+    has_had_leader: AtomicBool,
+    unfit: watch::Sender<Option<renewal::Unfit>>,
+    /// What keeps the group's members from matching the list of peers.
+    formation_problem: Mutex<Option<String>>,
+    ending: watch::Sender<Option<Ending>>,
 }
 
 impl Consensus {
@@ -119,7 +155,7 @@ impl Consensus {
         peers: Peers,
         keys: &NamesrvConfig,
         client: Client,
-        silence_ms: i64,
+        brokers: Brokers,
         checks_access: bool,
     ) -> Result<Arc<Self>, LogError> {
         if let Some(advice) = peers.advice() {
@@ -141,11 +177,14 @@ impl Consensus {
             let source = std::io::Error::new(std::io::ErrorKind::PermissionDenied, remark);
             return Err(LogError::Io { path, source });
         }
-        let own = log.read(|content| content.owner.clone());
+        let (member, own) = log
+            .read(|content| content.owner.clone())
+            .unwrap_or_default();
         let peers = Arc::new(peers);
         Ok(Arc::new(Self {
             id,
-            own: own.map(|(_, server)| server).unwrap_or_default(),
+            member,
+            own,
             run: fastrand::u64(..),
             machine: Machine::new(log.clone()),
             network: Network::new(client, peers.clone()),
@@ -153,7 +192,7 @@ impl Consensus {
             log,
             raft: OnceLock::new(),
             has_report: tokio::sync::Notify::new(),
-            brokers: Mutex::new(Brokers::with_silence(silence_ms)),
+            brokers: Mutex::new(brokers),
             unclean: keys.enable_elect_unclean_master,
             started: Instant::now(),
             turns: Arc::new(Semaphore::new(TURNS)),
@@ -164,7 +203,10 @@ impl Consensus {
             led_at: Mutex::new(Instant::now()),
             in_doubt: ArcSwap::default(),
             lacks_orders: AtomicBool::new(false),
-            failure: watch::Sender::new(None),
+            has_had_leader: AtomicBool::new(false),
+            unfit: watch::Sender::new(None),
+            formation_problem: Mutex::default(),
+            ending: watch::Sender::new(None),
         }))
     }
 
@@ -174,15 +216,16 @@ impl Consensus {
     }
 
     /// Why this member has ended for good. After a failed write only a new start finds out what is on disk.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.borrow().clone()
+    pub(crate) fn ending(&self) -> Option<Ending> {
+        self.ending.borrow().clone()
     }
 
-    /// Waits for a [failure](Self::failure).
-    pub(crate) async fn failed(&self) -> String {
+    /// Waits for its [end](Self::ending).
+    pub(crate) async fn ended(&self) -> Ending {
         // `self` owns the sender, so this cannot fail.
-        let _ = self.failure.subscribe().wait_for(Option::is_some).await;
-        self.failure().unwrap_or_default()
+        let _ = self.ending.subscribe().wait_for(Option::is_some).await;
+        self.ending()
+            .unwrap_or_else(|| Ending::of_store("it has stopped"))
     }
 
     /// Stops this member. The rest of the group continues.

@@ -39,6 +39,9 @@ pub(super) mod step {
     pub(crate) const ORDER: &str = "order";
 }
 
+/// Field of [`step::APPEND`]: the index of the last entry that the follower has confirmed to this leader.
+pub(super) const CONFIRMED_FIELD: &str = "confirmedIndex";
+
 /// Time for an answer to [`step::HELLO`].
 const HELLO_TIME: Duration = Duration::from_secs(1);
 
@@ -62,6 +65,84 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
+    /// Its id in Raft. `None`: its release knows no incarnations.
+    #[serde(default)]
+    pub(super) member: Option<u64>,
+    /// Whether it leads a majority.
+    #[serde(default)]
+    pub(super) leads: bool,
+    /// The entry of its log that names `members`.
+    #[serde(default)]
+    pub(super) membership_index: Option<u64>,
+    /// Its wall clock, ms since 1970.
+    #[serde(default)]
+    pub(super) time_ms: Option<i64>,
+}
+
+impl Hello {
+    /// The id in Raft of the name server in this slot.
+    pub(super) fn member(&self, slot: ServerId) -> u64 {
+        self.member.unwrap_or(slot.0)
+    }
+}
+
+/// What a name server tells a node about itself.
+#[derive(Debug)]
+pub struct Greeting {
+    /// The addresses in its list of peers.
+    pub peers: Vec<String>,
+    /// Its wall clock, ms since 1970.
+    pub time_ms: Option<i64>,
+}
+
+/// Why there is no [`Greeting`].
+#[derive(Debug)]
+pub enum GreetingError {
+    /// No answer came.
+    Call(CallError),
+    /// It has refused, or is no name server. With its remark.
+    Refused(String),
+}
+
+/// Asks the name server that should have this slot.
+///
+/// # Errors
+/// [`GreetingError`].
+pub async fn greet(client: &Client, addr: &str, slot: u64) -> Result<Greeting, GreetingError> {
+    let request = agree_request(ServerId(slot), None, step::HELLO);
+    let hello: Hello = call_at(client, addr, request, HELLO_TIME)
+        .await
+        .map_err(|trouble| match trouble {
+            Trouble::Call(error) => GreetingError::Call(error),
+            other => GreetingError::Refused(other.to_string()),
+        })?;
+    let peers = Peers::parse(&hello.peers).map_err(GreetingError::Refused)?;
+    Ok(Greeting {
+        peers: peers.iter().map(|(_, addr)| addr.to_owned()).collect(),
+        time_ms: hello.time_ms,
+    })
+}
+
+fn agree_request(to: ServerId, store: Option<&str>, step: &str) -> Command {
+    let header = AgreeRequest {
+        step,
+        to: &to.to_string(),
+        store,
+    };
+    Command::request_with(request::AGREE, &header)
+}
+
+async fn call_at<T: DeserializeOwned>(
+    client: &Client,
+    addr: &str,
+    request: Command,
+    time: Duration,
+) -> Result<T, Trouble> {
+    let answer = client.call(addr, request, time).await?;
+    if answer.code != response::SUCCESS {
+        return Err(Trouble::Refused(answer.remark().to_owned()));
+    }
+    Ok(serde_json::from_slice(&answer.body)?)
 }
 
 /// Why a name server gave no useful answer.
@@ -89,8 +170,8 @@ pub(super) enum Trouble {
 pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
-    /// The peers that did not answer last time. Only changes are logged.
-    silent: Arc<Mutex<BTreeSet<ServerId>>>,
+    /// The members that did not answer last time. Only changes are logged.
+    silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Network {
@@ -102,50 +183,43 @@ impl Network {
         }
     }
 
-    pub(super) fn peer(&self, id: ServerId, server: &Server) -> Peer {
+    pub(super) fn peer(&self, member: u64, server: &Server) -> Peer {
         Peer {
             network: self.clone(),
-            id,
+            member,
             store: server.store.clone(),
+            confirmed: None,
         }
     }
 
     /// Asks a peer for its identity.
     pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, Trouble> {
-        self.call(to, None, step::HELLO, serde_json::to_vec(&())?, HELLO_TIME)
+        self.call(to, agree_request(to, None, step::HELLO), HELLO_TIME)
             .await
     }
 
     async fn call<T: DeserializeOwned>(
         &self,
         to: ServerId,
-        store: Option<&str>,
-        step: &str,
-        body: Vec<u8>,
+        request: Command,
         time: Duration,
     ) -> Result<T, Trouble> {
         let addr = self.peers.addr(to).ok_or(Trouble::Unknown(to))?;
-        let header = AgreeRequest {
-            step,
-            to: &to.to_string(),
-            store,
-        };
-        let request = Command::request_with(request::AGREE, &header);
-        let request = request.with_body(body);
-        let answer = self.client.call(addr, request, time).await?;
-        if answer.code != response::SUCCESS {
-            return Err(Trouble::Refused(answer.remark().to_owned()));
-        }
-        Ok(serde_json::from_slice(&answer.body)?)
+        call_at(&self.client, addr, request, time).await
     }
 
-    fn note(&self, to: ServerId, trouble: Option<&Trouble>) {
-        let mut silent = self.silent.lock();
+    /// Whether the last request to this member has failed.
+    pub(super) fn is_silent(&self, member: u64) -> bool {
+        self.silent.lock().contains(&member)
+    }
+
+    fn note(&self, member: u64, trouble: Option<&Trouble>) {
+        let (to, mut silent) = (ServerId::of_member(member), self.silent.lock());
         match trouble {
-            Some(trouble) if silent.insert(to) => {
+            Some(trouble) if silent.insert(member) => {
                 tracing::warn!("name server {to} does not agree: {trouble}");
             }
-            None if silent.remove(&to) => tracing::info!("name server {to} agrees again"),
+            None if silent.remove(&member) => tracing::info!("name server {to} agrees again"),
             _ => {}
         }
     }
@@ -155,7 +229,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, server: &Server) -> Peer {
-        self.peer(ServerId(target), server)
+        self.peer(target, server)
     }
 }
 
@@ -163,11 +237,17 @@ impl RaftNetworkFactory<Types> for Network {
 #[derive(Debug)]
 pub(super) struct Peer {
     network: Network,
-    id: ServerId,
+    member: u64,
     store: String,
+    /// See [`CONFIRMED_FIELD`]. openraft makes new peers for each term.
+    confirmed: Option<u64>,
 }
 
 impl Peer {
+    fn id(&self) -> ServerId {
+        ServerId::of_member(self.member)
+    }
+
     pub(super) async fn ask_vote(
         &self,
         request: &VoteRequest<u64>,
@@ -192,8 +272,13 @@ impl Peer {
         time: Duration,
     ) -> Result<SnapshotResponse<u64>, Trouble> {
         // openraft tries twice a second. Megabytes are not encoded for a name server that is down.
-        let hello = self.network.hello(self.id).await;
-        hello.inspect_err(|trouble| self.network.note(self.id, Some(trouble)))?;
+        let hello = self.network.hello(self.id()).await;
+        let hello = hello.inspect_err(|trouble| self.network.note(self.member, Some(trouble)))?;
+        if hello.server.store != self.store {
+            let trouble = Trouble::Refused(format!("{} has another store", self.id()));
+            self.network.note(self.member, Some(&trouble));
+            return Err(trouble);
+        }
         let body = (vote, snapshot.meta, snapshot.snapshot);
         let body = tokio::task::spawn_blocking(move || serde_json::to_vec(&body)).await??;
         self.send(step::SNAPSHOT, body, time).await
@@ -205,9 +290,12 @@ impl Peer {
         body: Vec<u8>,
         time: Duration,
     ) -> Result<T, Trouble> {
-        let store = Some(self.store.as_str());
-        let answer = self.network.call(self.id, store, step, body, time).await;
-        self.network.note(self.id, answer.as_ref().err());
+        let mut request = agree_request(self.id(), Some(&self.store), step).with_body(body);
+        if let Some(index) = self.confirmed {
+            request.ext.push(CONFIRMED_FIELD, &index.to_string());
+        }
+        let answer = self.network.call(self.id(), request, time).await;
+        self.network.note(self.member, answer.as_ref().err());
         answer
     }
 }
@@ -230,6 +318,14 @@ impl RaftNetwork<Types> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
         let answer = self.call(step::APPEND, &request, option.soft_ttl()).await;
+        if matches!(answer, Ok(AppendEntriesResponse::Success)) {
+            let last = request
+                .entries
+                .last()
+                .map(|entry| entry.log_id)
+                .or(request.prev_log_id);
+            self.confirmed = self.confirmed.max(last.map(|last| last.index));
+        }
         answer.map_err(failed)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
 
-use super::decide::{Decision, Heartbeat, Times, decide};
+use super::decide::{Decision, Heartbeat, Times, decide, first};
 use super::heard::{Broker, Brokers, RequestedMaster};
 use super::state::{BrokerSet, Change, Command, Member, Sets};
 
@@ -58,6 +58,7 @@ impl Brokers {
             let wanted = wanted.and_then(|wanted| wanted.id);
             let early = self
                 .replace_suspect(set, brokers, now)
+                .or_else(|| self.elect_first_of_whole_set(set, brokers, now))
                 .filter(|_| wanted.is_none());
             let decision = early.unwrap_or_else(|| decide(set, &heard, times, (wanted, unclean)));
             let trouble = match decision {
@@ -93,6 +94,25 @@ impl Brokers {
             }
         }
         commands
+    }
+
+    /// The first election waits for members with longer logs, unless all have reported.
+    fn elect_first_of_whole_set(
+        &self,
+        set: &BrokerSet,
+        brokers: &BTreeMap<i64, Broker>,
+        now: i64,
+    ) -> Option<Decision> {
+        let size = self.set_size.filter(|_| set.epoch == 0)?;
+        let is_member = |id: &i64, broker: &Broker| {
+            set.members.get(id) == Some(&broker.member) && !broker.heard.leaving
+        };
+        let there = brokers
+            .iter()
+            .filter(|(id, broker)| broker.is_there(now) && is_member(id, broker));
+        let there: BTreeMap<i64, &Heartbeat> =
+            there.map(|(id, broker)| (*id, &broker.heard)).collect();
+        (there.len() >= size).then(|| first(&there))
     }
 }
 

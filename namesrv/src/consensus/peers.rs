@@ -6,6 +6,10 @@ use std::fmt;
 /// Maximum number of peers. More would only slow down consensus.
 const MAX_PEERS: usize = 9;
 
+/// Marks the id of a member that has replaced another. Its slot is in the lower 32 bits, and the bits between are random.
+const INCARNATION: u64 = 1 << 63;
+const SLOT_BITS: u64 = u32::MAX as u64;
+
 /// The id of a name server: `n` and a number, as in the examples of RocketMQ 5.x.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerId(pub u64);
@@ -16,6 +20,21 @@ impl ServerId {
         let number = text.trim().strip_prefix('n')?;
         let digits = number.bytes().all(|byte| byte.is_ascii_digit());
         digits.then(|| number.parse().ok().map(Self)).flatten()
+    }
+
+    /// The name server that has this id in Raft.
+    pub(super) fn of_member(member: u64) -> Self {
+        let is_incarnation = member & INCARNATION != 0;
+        Self(if is_incarnation {
+            member & SLOT_BITS
+        } else {
+            member
+        })
+    }
+
+    /// An id in Raft that has never voted. `None` if this number is too large for that.
+    pub(super) fn new_incarnation(self) -> Option<u64> {
+        (self.0 <= SLOT_BITS).then(|| INCARNATION | fastrand::u64(..) & !SLOT_BITS | self.0)
     }
 }
 

@@ -177,6 +177,10 @@ impl Machine {
         };
     }
 
+    pub(super) fn membership(&self) -> StoredMembership<u64, Server> {
+        self.applied.read().membership.clone()
+    }
+
     pub(super) fn last_applied(&self) -> Option<LogId<u64>> {
         self.applied.read().last
     }

@@ -2,7 +2,9 @@
 //! also be signed by one of `brokerAccessKeys`. Only admin accounts may read a catalog. Any other code that is in
 //! neither [`OPEN`] nor [`CHANGING`] is not served.
 
-use minimq_common::acl::internal::AuditedChange;
+use std::sync::Arc;
+
+use minimq_common::acl::internal::{AuditedChange, CatalogUsers};
 use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
@@ -11,7 +13,7 @@ use minimq_protocol::internal::catalog::map::{self, Reason};
 use minimq_remoting::Connection;
 
 use super::{Refusal, State, kv};
-use crate::catalog;
+use crate::catalog::{self, CommandLog};
 use crate::config::NamesrvConfig;
 
 /// Requests that need no account: those that only read, and the report of a proxy, which has none.
@@ -71,6 +73,31 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
         folder: None,
         admin_codes: [CHANGING, &catalog::REQUEST_CODES].concat(),
         grants,
+    }
+}
+
+/// Keeps the Super users of the catalogs in force as admin accounts, so that an operator has one password for all roles.
+pub(crate) async fn follow_administrators(state: Arc<State>) {
+    // A broker's file of users has them already.
+    let (Some(access), Some(consensus), false) =
+        (&state.access, &state.consensus, state.has_broker_users)
+    else {
+        return;
+    };
+    // A name server that lags must still be let in by the others, so their own account stays as the file has it.
+    let own_account = state.config.get().access_key.clone();
+    let mut catalogs = consensus.catalogs().subscribe();
+    let mut in_force = Vec::new();
+    loop {
+        let revisions = catalogs.borrow_and_update().user_revisions();
+        if revisions != in_force {
+            let users = catalogs.borrow().users();
+            access.set_fixed_users(CatalogUsers::administrators(&users, own_account.as_deref()));
+            in_force = revisions;
+        }
+        if catalogs.changed().await.is_err() {
+            return;
+        }
     }
 }
 

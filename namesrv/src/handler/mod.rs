@@ -27,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-pub(crate) use access::settings as access_settings;
+pub(crate) use access::{follow_administrators, settings as access_settings};
 
 use crate::catalog;
 use crate::config::NamesrvConfig;

@@ -1,0 +1,37 @@
+//! The accounts with which the servers of a node sign. They come from the cluster's key and not from its users, so that a new key
+//! works even if nobody can change the users any more.
+
+use std::path::Path;
+
+use minimq_protocol::body::UserInfo;
+
+use super::files::AclFileError;
+use super::users::Users;
+use crate::properties_file::PropertiesFile;
+
+/// The file with a line `NAME=SECRET` for each account. It lies beside `users.json`, and is read only at a start.
+pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
+
+/// The accounts beside this file of users, as Super users. Only nodes have any.
+pub(super) fn read_beside(users_file: &Path) -> Result<Users, AclFileError> {
+    let path = users_file.with_file_name(SERVER_ACCOUNTS_FILE);
+    let mut users = Users::default();
+    let bytes = match std::fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(users),
+        Err(source) => return Err(AclFileError::Unreadable { path, source }),
+    };
+    let wrong =
+        |error: &dyn std::fmt::Display| AclFileError::Wrong(format!("{}: {error}", path.display()));
+    for entry in PropertiesFile::parse(&bytes)
+        .map_err(|error| wrong(&error))?
+        .entries()
+    {
+        let mut user = UserInfo::default();
+        user.username = entry.key.to_owned();
+        user.password = Some(entry.value.to_owned());
+        user.user_type = Some("Super".to_owned());
+        users.create(&user, true).map_err(|error| wrong(&error))?;
+    }
+    Ok(users)
+}
