@@ -381,3 +381,87 @@ async fn our_producer_loses_at_most_one_send_to_a_silent_master() {
     let _may_time_out = send().await;
     send().await.unwrap();
 }
+
+/// No needless elections. `MINIMQ_SOAK_S` sets the duration of each test in seconds.
+mod soak {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    fn start_three_machines() -> TestCluster {
+        start(
+            set_of_three()
+                .three_name_servers()
+                .keys(["flushDiskType=SYNC_FLUSH", "brokerHeartbeatInterval=250"]),
+        )
+    }
+
+    /// Sends without a pause, and asserts that the master stays. Returns how many sends have succeeded.
+    fn send_without_an_election(cluster: &TestCluster) -> usize {
+        let epoch = || {
+            let state = WAIT.until("a leader", || {
+                Some(cluster.run("getSyncStateSet -b broker-a")).filter(|run| run.status == 0)
+            });
+            state
+                .out
+                .lines()
+                .find(|line| line.starts_with("#MasterEpoch"))
+                .unwrap()
+                .to_owned()
+        };
+        let before = epoch();
+        let seconds = std::env::var("MINIMQ_SOAK_S").map_or(30, |seconds| seconds.parse().unwrap());
+        let end = Instant::now() + Duration::from_secs(seconds);
+        let mut wire = Wire::connect(cluster.addr(&cluster.master("a"))).unwrap();
+        let mut stored = 0;
+        while Instant::now() < end {
+            (0..64).for_each(|number| wire.send(number, 0, "x".repeat(1024)).unwrap());
+            stored += (0..64)
+                .filter(|_| wire.next().unwrap().code == response::SUCCESS)
+                .count();
+        }
+        assert_eq!(epoch(), before);
+        stored
+    }
+
+    #[test]
+    #[ignore = "a soak; .ci/run full runs it"]
+    fn full_load_beside_busy_cores_causes_no_election() {
+        let cluster = start_three_machines();
+        let spin = |_| {
+            let mut command = std::process::Command::new("sh");
+            command.args(["-c", "while :; do :; done"]);
+            Program::spawn(command)
+        };
+        let _busy =
+            Vec::from_iter((0..std::thread::available_parallelism().unwrap().get()).map(spin));
+        assert!(send_without_an_election(&cluster) > 0);
+    }
+
+    #[test]
+    #[ignore = "a soak; .ci/run full runs it"]
+    fn syncs_of_two_seconds_cause_no_election() {
+        const SYNCS: &str = "fsync,fdatasync,msync";
+        let mut cluster = start_three_machines();
+        let slowed = ["n0", "n1", "n2", "a", "a1", "a2"].map(|name| {
+            let mut command = std::process::Command::new("strace");
+            command.args([
+                "-f",
+                "-e",
+                &format!("trace={SYNCS}"),
+                "-e",
+                &format!("inject={SYNCS}:delay_enter=2s"),
+            ]);
+            command.args(["-p", &cluster.program(name).pid().to_string()]);
+            let tracer = Program::spawn(command);
+            tracer.says("attached");
+            tracer
+        });
+        send_without_an_election(&cluster);
+        assert!(
+            slowed
+                .iter()
+                .any(|tracer| tracer.log().contains("(DELAYED)"))
+        );
+    }
+}
