@@ -4,7 +4,7 @@ mod catalog;
 mod control;
 pub(crate) mod name_servers;
 mod roles;
-mod security;
+pub(crate) mod security;
 mod slot;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,15 +14,16 @@ use std::thread::JoinHandle;
 use minimq_common::config::{Config, ConfigError, Section, Sources};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::data::{Data, DataError, DataFolder};
+use crate::data::{Data, DataError, DataFolder, LOG_FILE_SIZE};
 use crate::filter_servers;
 use control::Order;
 use security::{Security, Settings};
 
 pub use control::{Role, RoleError};
+pub(crate) use roles::{DRAIN, broker_name};
 
 /// The address by which roles on this machine reach each other.
-fn inside(host: IpAddr) -> IpAddr {
+pub(crate) fn inside(host: IpAddr) -> IpAddr {
     match host.is_unspecified() {
         true => Ipv4Addr::LOCALHOST.into(),
         false => host,
@@ -54,7 +55,7 @@ impl Ports {
         }
     }
 
-    fn broker(self, index: usize) -> u16 {
+    pub(crate) fn broker(self, index: usize) -> u16 {
         let step = u16::try_from(index).unwrap_or(u16::MAX).saturating_mul(10);
         match self {
             Self::Usual => 10_911u16.saturating_add(step),
@@ -63,7 +64,7 @@ impl Ports {
         }
     }
 
-    fn proxy(self) -> u16 {
+    pub(crate) fn proxy(self) -> u16 {
         match self {
             Self::Usual => 8081,
             Self::From(base) => base.saturating_add(4),
@@ -71,8 +72,17 @@ impl Ports {
         }
     }
 
+    /// A node's filter server. Those of a whole cluster take free ports.
+    pub(crate) fn filter_server(self) -> u16 {
+        self.broker(0).saturating_add(9)
+    }
+
+    pub(crate) fn filter_server_metrics(self) -> u16 {
+        self.metrics(None).saturating_add(1)
+    }
+
     /// The metrics port, if metrics are enabled: 5558 for the name server, 5557, 5567, … for the brokers.
-    fn metrics(self, broker: Option<usize>) -> u16 {
+    pub(crate) fn metrics(self, broker: Option<usize>) -> u16 {
         let step = u16::try_from(broker.unwrap_or(0)).unwrap_or(u16::MAX);
         let step = step.saturating_mul(10);
         match (self, broker) {
@@ -293,7 +303,7 @@ impl ClusterBuilder {
     fn segment_size(&self) -> u64 {
         match self.data {
             Data::Temporary => 16 << 20,
-            Data::Folder(_) => 64 << 20,
+            Data::Folder(_) => LOG_FILE_SIZE,
         }
     }
 }

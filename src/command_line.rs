@@ -13,6 +13,7 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
 
+use crate::node::{self, NodeCommand};
 use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, probe, proxy};
 
 /// The brokers' ports follow the name server's, so `--port` must leave room for them.
@@ -26,7 +27,7 @@ const MOST_BROKERS: i64 = 20;
     version,
     about = "A whole mini-MQ cluster in one process: name server and brokers, on loopback.",
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0"
+    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  minimq node --peers mq1,mq2,mq3 --key cluster.key"
 )]
 struct Options {
     #[command(subcommand)]
@@ -85,6 +86,8 @@ struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Action {
+    /// Run this machine's share of a cluster for production: with failover, users and TLS.
+    Node(Box<NodeCommand>),
     /// Demonstrate each feature on a cluster of its own, with free ports and a temporary folder. The exit status is 0 if all steps
     /// succeed.
     Demo {
@@ -143,6 +146,7 @@ pub fn run() -> ExitCode {
             let program = std::iter::once("mqbroker".into());
             return broker(program.chain(words));
         }
+        Some(Action::Node(command)) => node::run(&command).map(|()| true),
         Some(Action::Probe { ports }) => probe::all_ready(&ports),
         Some(Action::Demo { what }) => show(what),
         None => start(&options).map(|()| true),
@@ -184,7 +188,7 @@ pub fn proxy() -> ExitCode {
 }
 
 /// The single servers read their keys from the environment, and this program does not. It must not seem to be closed.
-fn refuse_security_variables(options: &Options) -> Result<(), String> {
+pub(crate) fn refuse_security_variables(set: &[String]) -> Result<(), String> {
     for (key, closed) in [
         ("aclEnable", "true"),
         ("authenticationEnabled", "true"),
@@ -197,7 +201,7 @@ fn refuse_security_variables(options: &Options) -> Result<(), String> {
         let pair = format!("{key}={closed}");
         let is_asked =
             std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(closed));
-        if is_asked && !options.set.contains(&pair) {
+        if is_asked && !set.contains(&pair) {
             return Err(format!(
                 "{name} has no effect on this program: add --set {pair}"
             ));
@@ -207,7 +211,7 @@ fn refuse_security_variables(options: &Options) -> Result<(), String> {
 }
 
 fn builder(options: &Options) -> Result<ClusterBuilder, String> {
-    refuse_security_variables(options)?;
+    refuse_security_variables(&options.set)?;
     let ports = match options.port {
         Some(0) => Ports::Free,
         Some(port) => Ports::From(port),
@@ -223,6 +227,7 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
     let data = if options.memory {
         Data::Temporary
     } else {
+        node::refuse_folder_of_node(&options.data)?;
         Data::Folder(options.data.clone())
     };
     let mut builder = Cluster::builder()
@@ -243,15 +248,21 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         builder = builder.config_file(file);
     }
     for pair in &options.set {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| format!("--set {pair}: expected KEY=VALUE"))?;
-        builder = builder.set(key.trim(), value.trim());
+        let (key, value) = key_and_value(pair)?;
+        builder = builder.set(key, value);
     }
     Ok(builder)
 }
 
-fn log_config(level: &str) -> Result<LogConfig, String> {
+/// Splits the value of `--set`.
+pub(crate) fn key_and_value(pair: &str) -> Result<(&str, &str), String> {
+    let (key, value) = pair
+        .split_once('=')
+        .ok_or_else(|| format!("--set {pair}: expected KEY=VALUE"))?;
+    Ok((key.trim(), value.trim()))
+}
+
+pub(crate) fn log_config(level: &str) -> Result<LogConfig, String> {
     Ok(LogConfig {
         level: LogFilter::parse(level, Reading::Start)?,
         ..LogConfig::default()
@@ -319,7 +330,12 @@ fn start(options: &Options) -> Result<(), String> {
                 eprintln!("Clients will connect to {}. If they cannot reach that address, set another one: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
             }
         }
-        let console = console(options, cluster.name_server(), tls, security.has_access_control);
+        let console_port = match options.port {
+            Some(0) => 0,
+            Some(base) => base.saturating_add(1),
+            None => 9877,
+        };
+        let console = if options.no_console { None } else { start_console(cluster.name_server(), console_port, tls, security.has_access_control) };
         if is_enforced {
             println!("TLS is enforced: add --tls to the commands below");
         }
@@ -331,21 +347,16 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// Starts the console, unless `--no-console` is set or this build has none. If it fails, the cluster runs without it.
-fn console(
-    options: &Options,
+/// Starts the console, unless this build has none. If it fails, the cluster runs without it.
+pub(crate) fn start_console(
     name_server: &str,
+    port: u16,
     tls: Vec<(String, String)>,
     has_access_control: bool,
 ) -> Option<Console> {
-    if options.no_console || !cfg!(feature = "console") {
+    if !cfg!(feature = "console") {
         return None;
     }
-    let port = match options.port {
-        Some(0) => 0,
-        Some(base) => base.saturating_add(1),
-        None => 9877,
-    };
     let start = if has_access_control {
         Console::start_with_login
     } else {

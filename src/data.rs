@@ -8,6 +8,11 @@ use minimq_common::temporary::TemporaryFolder;
 const LEAST_FREE: u64 = 512 * 1024 * 1024;
 /// Name of the file that marks a folder as a cluster's.
 const MARK: &str = "minimq-data";
+/// A new file system has this folder.
+const LOST_AND_FOUND: &str = "lost+found";
+pub(crate) const ARCHIVE_FOLDER: &str = "archive";
+/// `mappedFileSizeCommitLog`. All members of a set need the same, so nodes keep that of the folder from which they may have grown.
+pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
 
 /// Which folder a cluster uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,25 +73,25 @@ impl DataFolder {
                 }
             }
         };
-        folder.claim()?;
+        claim(&folder.path, &[])?;
+        folder.check_space()?;
         Ok(folder)
+    }
+
+    /// Returns the absolute path. The folder may have the restored store of this set. A node starts on a full disk too, so that
+    /// consumers can read.
+    pub(crate) fn claim_for_node(path: &Path, set: &str) -> Result<PathBuf, DataError> {
+        let path = std::path::absolute(path).map_err(|source| io(path, source))?;
+        claim(&path, &[set])?;
+        Ok(path)
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    fn claim(&self) -> Result<(), DataError> {
+    fn check_space(&self) -> Result<(), DataError> {
         let path = &self.path;
-        std::fs::create_dir_all(path).map_err(|source| io(path, source))?;
-        let mark = path.join(MARK);
-        if !mark.exists() {
-            let mut entries = std::fs::read_dir(path).map_err(|source| io(path, source))?;
-            if entries.next().is_some() {
-                return Err(DataError::Foreign(path.clone()));
-            }
-            std::fs::write(&mark, "1\n").map_err(|source| io(&mark, source))?;
-        }
         let disk = rustix::fs::statvfs(path).map_err(|error| io(path, error.into()))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if free < LEAST_FREE {
@@ -97,6 +102,22 @@ impl DataFolder {
         }
         Ok(())
     }
+}
+
+/// Marks a folder as a cluster's, unless it has other entries than the `allowed` ones.
+fn claim(path: &Path, allowed: &[&str]) -> Result<(), DataError> {
+    std::fs::create_dir_all(path).map_err(|source| io(path, source))?;
+    let mark = path.join(MARK);
+    if mark.exists() {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(path).map_err(|source| io(path, source))? {
+        let name = entry.map_err(|source| io(path, source))?.file_name();
+        if name != LOST_AND_FOUND && !allowed.iter().any(|allowed| name == *allowed) {
+            return Err(DataError::Foreign(path.to_owned()));
+        }
+    }
+    std::fs::write(&mark, "1\n").map_err(|source| io(&mark, source))
 }
 
 fn io(path: &Path, source: std::io::Error) -> DataError {

@@ -18,6 +18,7 @@ pub mod command_line;
 mod data;
 mod demo;
 mod filter_servers;
+mod node;
 mod probe;
 mod proxy;
 

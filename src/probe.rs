@@ -1,8 +1,11 @@
 //! `minimq probe`: the health check of a container, which has no other HTTP client.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::time::Duration;
+
+use minimq_remoting::ClientTls;
+use rustls::pki_types::ServerName;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const LONGEST_ANSWER: u64 = 64 * 1024;
@@ -17,7 +20,7 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
             Err(error) => return Err(format!("port {port}: {error}")),
         };
         let Some((head, body)) = answer.split_once("\r\n\r\n") else {
-            return Err(format!("port {port} does not answer in plain HTTP"));
+            return Err(format!("port {port} does not answer in HTTP"));
         };
         println!("{port}: {}", body.trim());
         *ready.get_or_insert(true) &= head.split(' ').nth(1) == Some("200");
@@ -27,9 +30,27 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
     })
 }
 
+/// A server that enforces TLS closes a plain connection. Its certificate is not checked, since the request stays on this machine.
 fn ask(port: u16) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), TIMEOUT)?;
+    let plain = connect(port)?;
+    if let Ok(answer) = exchange(plain)
+        && answer.starts_with("HTTP/")
+    {
+        return Ok(answer);
+    }
+    let config = ClientTls::default().to_rustls().map_err(io::Error::other)?;
+    let name = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
+    let connection = rustls::ClientConnection::new(config, name).map_err(io::Error::other)?;
+    exchange(rustls::StreamOwned::new(connection, connect(port)?))
+}
+
+fn connect(port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
+    Ok(stream)
+}
+
+fn exchange(mut stream: impl Read + Write) -> io::Result<String> {
     stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
     stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;

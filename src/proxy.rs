@@ -140,7 +140,13 @@ mod role {
             match *self {}
         }
 
+        pub(crate) fn monitored(&self) -> std::sync::Arc<dyn minimq_common::monitoring::Monitored> {
+            match *self {}
+        }
+
         pub(crate) async fn stop(self) {}
+
+        pub(crate) async fn drain_and_stop(self) {}
     }
 
     pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {

@@ -18,6 +18,7 @@ mod kit_layers;
 mod metrics;
 mod mqadmin;
 mod namesrv;
+mod node;
 mod processes;
 mod prometheus;
 mod proxy;

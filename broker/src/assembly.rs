@@ -271,6 +271,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
         peer_turns: PeerTurns::new(keys.admin_concurrency),
+        node_problems: std::sync::OnceLock::new(),
         proxy: std::sync::OnceLock::new(),
         timings,
         started_ms,

@@ -37,6 +37,9 @@ impl Broker {
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
+        if let Some(of_node) = self.node_problems.get() {
+            problems.extend(of_node.borrow().problems.clone());
+        }
         self.check_other_parts(&mut problems);
         self.check_risks(&mut problems);
         problems

@@ -1,10 +1,22 @@
 //! What `mqadmin` and `minimq` need of the broker. No promise covers it.
 
+use std::sync::Arc;
+
+use minimq_common::acl::internal::CatalogUsers;
+use minimq_common::config::Config;
+use minimq_common::monitoring::Monitored;
+use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::health::ProblemList;
+use tokio::sync::watch;
+
+use crate::base::{Environment, StartError};
+use crate::config::BrokerConfig;
 use crate::log::Phase;
+use crate::services::Broker;
 use crate::start::Running;
 
 pub use crate::archive_restore::restore_archive;
-pub use crate::config::{own_account, users_folder};
+pub use crate::config::{USERS_REVISION_FILE, own_account, users_folder};
 pub use crate::local_brokers::LocalBrokers;
 pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;
@@ -13,4 +25,71 @@ pub use crate::opening::repair_journal;
 pub async fn until_caught_up(running: &Running) {
     let catch_up = &running.broker.log.catch_up;
     catch_up.until(|state| state.phase != Phase::Waiting).await;
+}
+
+/// Starts the broker of a node. Its health includes these problems and those of the proxy.
+///
+/// # Errors
+/// As [`Broker::start`].
+pub async fn start_in_node(
+    config: Config<BrokerConfig>,
+    problems: watch::Receiver<ProblemList>,
+    proxy: Option<Arc<dyn Monitored>>,
+) -> Result<Running, StartError> {
+    let environment = Environment {
+        node_problems: Some(problems),
+        ..Environment::default()
+    };
+    let running = Broker::start_in(config, environment).await?;
+    running.broker.proxy.get_or_init(|| proxy);
+    Ok(running)
+}
+
+/// All that is wrong with a broker.
+pub fn health(running: &Running) -> ProblemList {
+    running.broker.check_health()
+}
+
+/// How a member of an elected set stands in its set and its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Membership {
+    /// It is the master, or knows the master.
+    pub has_role: bool,
+    /// It is the master.
+    pub is_master: bool,
+    /// The name servers count it as in sync.
+    pub is_in_sync: bool,
+    /// How many members they count as in sync.
+    pub in_sync: usize,
+    /// `minInSyncReplicas`.
+    pub required: usize,
+    /// Whether it follows the catalog.
+    pub standing: Standing,
+    /// It is the master, and follows a catalog that has never had a user.
+    pub catalog_has_had_no_user: bool,
+    /// Its users come from a catalog.
+    pub has_users_of_catalog: bool,
+}
+
+/// See [`Membership`].
+pub fn membership(running: &Running) -> Membership {
+    let broker = &running.broker;
+    let (keys, in_sync) = (broker.config.get(), broker.role.in_sync());
+    let users = broker
+        .access
+        .as_ref()
+        .and_then(|access| access.users().ok());
+    Membership {
+        has_role: broker.role.is_known() && broker.role.epoch() > 0,
+        is_master: !keys.is_slave(),
+        is_in_sync: in_sync.contains(&broker.identity.id),
+        in_sync: in_sync.len(),
+        required: keys.store.min_in_sync_replicas,
+        standing: broker.catalog.standing(),
+        catalog_has_had_no_user: broker
+            .catalog
+            .latest()
+            .is_some_and(|catalog| CatalogUsers::last_change(&catalog).is_none()),
+        has_users_of_catalog: users.is_some_and(|users| users.catalog_version().is_some()),
+    }
 }

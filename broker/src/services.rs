@@ -144,6 +144,10 @@ pub struct Broker {
     /// has failed.
     #[doc(hidden)]
     pub start_again: CancellationToken,
+    /// What keeps the node of this broker from being ready, if it runs in one.
+    pub(crate) node_problems: std::sync::OnceLock<
+        tokio::sync::watch::Receiver<minimq_protocol::internal::health::ProblemList>,
+    >,
     /// The proxy in this process. Its figures are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
     pub(crate) log: Arc<Log>,

@@ -119,6 +119,7 @@ impl Broker {
         };
         let clock = environment.clock.clone();
         let timings = environment.timings;
+        let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
         let own_keys = keys.clone();
         let opened = tokio::task::spawn_blocking(move || {
@@ -155,6 +156,9 @@ impl Broker {
             archive_place,
         };
         let broker = assemble(parts, Others::default());
+        if let Some(problems) = node_problems {
+            broker.node_problems.get_or_init(|| problems);
+        }
         if let Some(warning) = broker.role.warning(&broker.config) {
             tracing::warn!("{warning}");
         }

@@ -114,6 +114,17 @@ impl ClientBuilder {
         self
     }
 
+    /// Uses TLS, and accepts only servers whose certificates a CA in this PEM file has signed. Needs the feature `tls`.
+    pub fn tls_ca(self, authorities: impl Into<PathBuf>) -> Self {
+        self.tls(ClientTls {
+            enable: true,
+            test_mode: false,
+            auth_server: true,
+            trust_cert_path: Some(authorities.into()),
+            ..ClientTls::default()
+        })
+    }
+
     /// Encoding of request headers; JSON by default.
     pub fn header_encoding(mut self, encoding: SerializeType) -> Self {
         self.serialize = Some(encoding);

@@ -28,6 +28,8 @@ minimq_common::config! {
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
         /// Whether consumers upload filters. false (repository mode): they name a module at filterClassRepertoryUrl.
         client_upload_filter_class_enable: bool = true, "clientUploadFilterClassEnable", important;
+        /// Whether consumers may bring filters of their own, in either mode. false: only deployed filters run.
+        allow_filter_uploads: bool = true, "allowFilterUploads";
         /// Address of the modules in repository mode: URL/NAME.wasm, http or https.
         filter_class_repertory_url: String = String::new(), "filterClassRepertoryUrl", important;
         /// Whether a module of the repository is accepted only if the file URL/NAME.wasm.sha256 contains its SHA-256.

@@ -42,6 +42,11 @@ struct Upload {
 /// Handles code 302.
 pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answers<'_>) {
     let id = command.id();
+    if !state.config.allow_filter_uploads {
+        let remark = "consumers may not upload filters here: deploy the filter with `mqadmin filter deploy`, or start the nodes with \
+                      --allow-filter-uploads (for mqfiltersrv: allowFilterUploads=true)";
+        return answers.refuse(id, response::SYSTEM_ERROR, remark);
+    }
     let header: RegisterMessageFilterClassRequest<'_> = match command.header() {
         Ok(header) => header,
         Err(error) => return answers.refuse(id, response::SYSTEM_ERROR, &error.to_string()),

@@ -53,6 +53,9 @@ pub(crate) struct CommonArgs {
     /// As --tls, with the certificates that the tls. keys of this file name; it may be a server's
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_config: Option<String>,
+    /// As --tls, and accepts only servers whose certificates a CA in this PEM file has signed
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_ca: Option<String>,
     /// Name servers, account and TLS as `mqadmin context add` has saved them
     #[arg(long, value_name = "NAME", conflicts_with = "name_servers")]
     pub(crate) context: Option<String>,

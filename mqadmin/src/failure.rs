@@ -288,10 +288,10 @@ fn advice(error: &Error) -> Option<&'static str> {
 fn remedy(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {
-            "the server closed the connection. If it enforces TLS, add --tls; if it asks for a certificate, --tls-config FILE"
+            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE"
         }
         Cause::Certificate => {
-            "check the dates and the authority of the certificates: the server's, and those that --tls-config names"
+            "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
         Cause::AccessControlOff => "set aclEnable=true in the broker's file and start it again",
         Cause::FixedKey => "such keys are changed in the file only, with a restart",

@@ -49,7 +49,11 @@ impl TlsKeys {
         } else if let Some(saved) = &args.saved {
             keys.extend(saved.tls.clone());
         }
-        if path.is_some() || args.tls {
+        if let Some(authorities) = &args.tls_ca {
+            keys.insert("tls.client.trustCertPath".to_owned(), authorities.clone());
+            keys.insert("tls.client.authServer".to_owned(), "true".to_owned());
+        }
+        if path.is_some() || args.tls_ca.is_some() || args.tls {
             keys.insert("tls.enable".to_owned(), "true".to_owned());
         }
         let mut keys = Self(keys);

@@ -18,10 +18,18 @@ const RAFT_FOLDER: &str = "controller";
 /// What all name servers of a cluster start with.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
-    pub(super) settings: Settings,
+    pub(crate) settings: Settings,
     /// For a catalog, even a lone name server needs a Raft log.
-    pub(super) keeps_catalog: bool,
-    pub(super) users: Option<UserSettings>,
+    pub(crate) keeps_catalog: bool,
+    pub(crate) users: Option<UserSettings>,
+    /// How many members each broker set has, if its first election need not wait for more.
+    pub(crate) set_size: Option<usize>,
+}
+
+/// The addresses at which name servers reach each other, and which of them is this one's.
+pub(crate) struct Group {
+    pub(crate) peers: Vec<String>,
+    pub(crate) own: usize,
 }
 
 impl Setup {
@@ -30,7 +38,7 @@ impl Setup {
     }
 }
 
-fn own_folder(folder: &Path, index: usize) -> PathBuf {
+pub(crate) fn own_folder(folder: &Path, index: usize) -> PathBuf {
     match index {
         0 => folder.join("namesrv"),
         index => folder.join(format!("namesrv-{index}")),
@@ -38,7 +46,7 @@ fn own_folder(folder: &Path, index: usize) -> PathBuf {
 }
 
 /// How many name servers have a Raft log below `folder`.
-pub(super) fn raft_members(folder: &Path) -> usize {
+pub(crate) fn raft_members(folder: &Path) -> usize {
     (0..)
         .take_while(|index| own_folder(folder, *index).join(RAFT_FOLDER).exists())
         .count()
@@ -78,28 +86,50 @@ pub(super) fn start_one(
     folder: &Path,
     setup: &Setup,
 ) -> Result<Running, ClusterError> {
-    let own = own_folder(folder, index);
-    let path = |name: &str| own.join(name).display().to_string();
+    let inside = |address: &SocketAddr| {
+        SocketAddr::new(super::inside(address.ip()), address.port()).to_string()
+    };
+    let group = Group {
+        peers: addresses.iter().map(inside).collect(),
+        own: index,
+    };
+    start_member(
+        &group,
+        (addresses[index], metrics),
+        &own_folder(folder, index),
+        setup,
+    )
+}
+
+/// Starts one name server of a group, with its files in `own_folder`.
+pub(crate) fn start_member(
+    group: &Group,
+    (listen, metrics): (SocketAddr, u16),
+    own_folder: &Path,
+    setup: &Setup,
+) -> Result<Running, ClusterError> {
+    let path = |name: &str| own_folder.join(name).display().to_string();
     let mut sources = Sources::default();
     for (key, value) in [
-        ("listenPort", addresses[index].port().to_string()),
-        ("bindAddress", addresses[index].ip().to_string()),
+        ("listenPort", listen.port().to_string()),
+        ("bindAddress", listen.ip().to_string()),
         ("kvConfigPath", path("kvConfig.json")),
         ("configStorePath", path("namesrv.properties")),
         ("metricsPromExporterPort", metrics.to_string()),
     ] {
         sources.set_key(key, &value);
     }
-    if setup.needs_raft(addresses.len()) {
-        let peers = addresses.iter().enumerate().map(|(index, address)| {
-            let inside = super::inside(address.ip());
-            format!("n{index}-{}", SocketAddr::new(inside, address.port()))
-        });
+    if setup.needs_raft(group.peers.len()) {
+        let peers = group
+            .peers
+            .iter()
+            .enumerate()
+            .map(|(index, address)| format!("n{index}-{address}"));
         let peers = peers.collect::<Vec<_>>().join(";");
         for (key, value) in [
             ("enableControllerInNamesrv", "true"),
             ("controllerDLegerPeers", &*peers),
-            ("controllerDLegerSelfId", &format!("n{index}")),
+            ("controllerDLegerSelfId", &format!("n{}", group.own)),
             ("controllerStorePath", &path(RAFT_FOLDER)),
         ] {
             sources.set_key(key, value);
@@ -111,6 +141,6 @@ pub(super) fn start_one(
     Ok(start_with_users(
         Arc::new(Config::load(&sources)?),
         setup.users.clone(),
-        None,
+        setup.set_size,
     )?)
 }

@@ -14,10 +14,11 @@ use super::catalog::wait_for_catch_up;
 use super::security::{self, Settings};
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
+use crate::data::ARCHIVE_FOLDER;
 use crate::{filter_servers, proxy};
 
 /// How long a stopping cluster waits for requests in flight.
-pub(super) const DRAIN: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN: Duration = Duration::from_secs(2);
 /// How long a starting cluster waits for slaves to connect to their masters.
 const SLAVES_CONNECT: Duration = Duration::from_secs(10);
 /// The same if the masters have to be elected first.
@@ -352,7 +353,7 @@ impl ClusterBuilder {
             ("storePathRootDir", root.display().to_string()),
             (
                 "archiveLocation",
-                folder.join("archive").display().to_string(),
+                folder.join(ARCHIVE_FOLDER).display().to_string(),
             ),
             ("mappedFileSizeCommitLog", self.segment_size().to_string()),
             ("traceTopicEnable", "true".to_owned()),
@@ -371,7 +372,7 @@ impl ClusterBuilder {
 }
 
 /// `broker-a`, `broker-b`, …, then by number.
-pub(super) fn broker_name(index: usize) -> String {
+pub(crate) fn broker_name(index: usize) -> String {
     match u8::try_from(index) {
         Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),
         _ => format!("broker-{index}"),

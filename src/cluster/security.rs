@@ -61,12 +61,7 @@ impl Security {
                  innerClientAuthenticationCredentials, or an admin account of aclFile in accessKey and secretKey",
             );
         }
-        Ok(has_users.then(|| UserSettings {
-            file: users_folder(first_broker).join(USERS_FILE),
-            cluster: first_broker.broker.broker_cluster_name.clone(),
-            authorizes: first_broker.users.authorization_enabled,
-            ..UserSettings::default()
-        }))
+        Ok(users_of(first_broker))
     }
 
     /// What access control leaves open, and how to close it.
@@ -78,8 +73,18 @@ impl Security {
     }
 }
 
+/// How a name server checks the users of a broker in its process.
+pub(crate) fn users_of(broker: &BrokerConfig) -> Option<UserSettings> {
+    broker.users.authentication_enabled.then(|| UserSettings {
+        file: users_folder(broker).join(USERS_FILE),
+        cluster: broker.broker.broker_cluster_name.clone(),
+        authorizes: broker.users.authorization_enabled,
+        ..UserSettings::default()
+    })
+}
+
 /// A filter server reads with its broker's account, so it must check consumers by the same rules.
-pub(super) fn of_filter_server(broker: &BrokerConfig) -> Settings {
+pub(crate) fn of_filter_server(broker: &BrokerConfig) -> Settings {
     let mut settings = accounts(broker);
     if broker.users.authentication_enabled {
         settings.extend([
@@ -92,7 +97,7 @@ pub(super) fn of_filter_server(broker: &BrokerConfig) -> Settings {
     settings
 }
 
-fn accounts(broker: &BrokerConfig) -> Settings {
+pub(crate) fn accounts(broker: &BrokerConfig) -> Settings {
     let mut settings = Settings::new();
     if broker.broker.acl_enable {
         settings.extend([
@@ -125,6 +130,6 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
         .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
 }
 
-fn setting(key: &str, value: impl ToString) -> (String, String) {
+pub(crate) fn setting(key: &str, value: impl ToString) -> (String, String) {
     (key.to_owned(), value.to_string())
 }

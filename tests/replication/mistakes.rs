@@ -27,7 +27,7 @@ fn spawn(store: &Path, name_servers: &str, settings: &str, hours: i32) -> Progra
 }
 
 /// The library that shifts the clock. The program `faketime` itself would leave its broker running when it is killed.
-fn faketime() -> Option<String> {
+pub(crate) fn faketime() -> Option<String> {
     let arguments = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
     loop {
         let Ok(output) = Command::new("faketime").args(arguments).output() else {

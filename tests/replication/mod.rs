@@ -5,7 +5,7 @@ pub(crate) mod elections;
 mod failover;
 mod kills;
 mod load;
-mod mistakes;
+pub(crate) mod mistakes;
 mod partitions;
 mod quick_failover;
 mod receiving;

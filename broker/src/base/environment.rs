@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use minimq_archive::Place;
 use minimq_common::clock::Clock;
+use minimq_protocol::internal::health::ProblemList;
 use minimq_store::StoreClock;
 use minimq_store::io::{Disk, RealDisk};
+use tokio::sync::watch;
 
 /// The clock, disk and timings of a broker. The default is the machine's.
 #[derive(Debug, Clone)]
@@ -20,6 +22,8 @@ pub struct Environment {
     pub archive: Option<Place>,
     /// The waits that no configuration key sets.
     pub timings: Timings,
+    /// What keeps the node in which the broker runs from being ready.
+    pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
 }
 
 /// Periods and time limits that only tests change.
@@ -66,6 +70,7 @@ impl Default for Environment {
             clock: Clock::system(),
             disk: Arc::new(RealDisk),
             archive: None,
+            node_problems: None,
             timings: Timings {
                 client_answer: Duration::from_secs(10),
                 handshake_step: Duration::from_secs(5),

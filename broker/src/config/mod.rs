@@ -25,7 +25,7 @@ pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
 pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
-pub use user_keys::{UserKeys, own_account, users_folder};
+pub use user_keys::{USERS_REVISION_FILE, UserKeys, own_account, users_folder};
 pub use values::{BrokerRole, FlushDiskType, Hours, RequestMode};
 
 minimq_common::config! {

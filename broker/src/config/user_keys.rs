@@ -13,6 +13,8 @@ use super::BrokerConfig;
 
 const INITIAL_USER: &str = "initAuthenticationUser";
 const INNER_CLIENT: &str = "innerClientAuthenticationCredentials";
+/// In the store's folder `config`, once the store has shared users with its set.
+pub const USERS_REVISION_FILE: &str = "users.revision";
 
 minimq_common::config! {
     /// The keys for users and policies.
@@ -185,7 +187,10 @@ impl BrokerConfig {
 
     /// Says which users this store has last shared with its set. It is in the store, to outlive a lost `authConfigPath`.
     pub(crate) fn users_revision_file(&self) -> PathBuf {
-        self.store.store_path_root_dir.join("config/users.revision")
+        self.store
+            .store_path_root_dir
+            .join("config")
+            .join(USERS_REVISION_FILE)
     }
 
     /// Whether this store has shared users with its set, and their file is gone.

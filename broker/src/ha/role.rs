@@ -172,7 +172,8 @@ impl Machine {
             is_elected: true,
             newest,
             // An acknowledgement may have been sent right before the last stop, and for the longest lease.
-            lease_ends: Some(now + lease),
+            // A store that has heard of no epoch has never acknowledged anything.
+            lease_ends: (newest > 0).then_some(now + lease),
             ..Self::configured(id, false, 0)
         }
     }
@@ -183,6 +184,11 @@ impl Machine {
 
     pub(super) fn term(&self) -> i64 {
         self.term
+    }
+
+    /// The members that the name servers count as in sync, as far as this one has heard.
+    pub(super) fn in_sync(&self) -> &BTreeSet<i64> {
+        &self.agreed.in_sync
     }
 
     pub(super) fn is_elected(&self) -> bool {

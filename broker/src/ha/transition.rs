@@ -131,6 +131,11 @@ impl Role {
         self.machine.lock().term()
     }
 
+    /// The `brokerId`s that the name servers count as in sync.
+    pub(crate) fn in_sync(&self) -> Vec<i64> {
+        self.machine.lock().in_sync().iter().copied().collect()
+    }
+
     /// Returns when this broker is master, or knows its master.
     pub(crate) async fn known(&self) {
         // `self` owns the sender, so this cannot fail.

@@ -1,0 +1,112 @@
+//! The files that a node derives from the key for its roles: its own certificate, the CAs, and the servers' accounts.
+
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use minimq_common::acl::internal::SERVER_ACCOUNTS_FILE;
+use minimq_common::properties_file::append_pair;
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
+
+use super::key::{Generation, KeyError, Readers, replace_file};
+use super::settings::Settings;
+
+/// gRPC checks the host name, and cannot check a list of them. So all nodes share a name that an operator can put into DNS.
+const COMMON_HOST: &str = "minimq";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// A certificate begins this long before it is issued, and is renewed after this time. So clocks may differ by as much.
+const MARGIN: Duration = DAY;
+const LIFETIME: Duration = DAY.saturating_mul(90);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// This node's certificate. Without a key there is none.
+pub(super) struct Certificate<'s> {
+    settings: &'s Settings<'s>,
+    issued: SystemTime,
+}
+
+impl<'s> Certificate<'s> {
+    /// Writes all derived files.
+    pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, String> {
+        let certificate = Self {
+            settings,
+            issued: SystemTime::now(),
+        };
+        let Some(key) = &settings.key else {
+            return Ok(certificate);
+        };
+        let mut accounts = String::new();
+        for generation in key.accepted() {
+            append_pair(&mut accounts, &generation.account(), &generation.secret);
+        }
+        let folder = &settings.folder;
+        replace_file(
+            &folder.users().join(SERVER_ACCOUNTS_FILE),
+            &accounts,
+            Readers::Owner,
+        )
+        .and_then(|()| replace_file(&folder.authorities(), &key.authorities(), Readers::All))
+        .and_then(|()| certificate.issue(&key.used, certificate.issued))
+        .map_err(|error| error.to_string())?;
+        Ok(certificate)
+    }
+
+    /// The roles read the file again when it has changed. It holds the private key too, so that both change in one step.
+    fn issue(&self, authority: &Generation, now: SystemTime) -> Result<(), KeyError> {
+        let place = &self.settings.place;
+        let names = [
+            &place.own().host,
+            self.settings.advertised_host(),
+            COMMON_HOST,
+            "localhost",
+            "127.0.0.1",
+        ];
+        let mut names = Vec::from(names.map(str::to_owned));
+        names.extend(self.settings.options.cert_names.iter().cloned());
+        names.sort();
+        names.dedup();
+        let mut params = CertificateParams::new(names)?;
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "mini-MQ node");
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        params.use_authority_key_identifier_extension = true;
+        let now =
+            rcgen::date_time_ymd(1970, 1, 1) + now.duration_since(UNIX_EPOCH).unwrap_or_default();
+        (params.not_before, params.not_after) = (now - MARGIN, now + LIFETIME);
+        let private_key = KeyPair::generate()?;
+        let text = params.signed_by(&private_key, &authority.issuer())?.pem()
+            + &private_key.serialize_pem();
+        replace_file(&self.settings.folder.certificate(), &text, Readers::Owner)
+    }
+
+    /// Renews it each day, and when the clock is set by more than that.
+    pub(super) async fn keep_valid(&mut self) -> Infallible {
+        let Some(key) = &self.settings.key else {
+            return std::future::pending().await;
+        };
+        let mut has_failed = false;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let now = SystemTime::now();
+            let age = now
+                .duration_since(self.issued)
+                .unwrap_or_else(|ahead| ahead.duration());
+            if age < MARGIN {
+                continue;
+            }
+            let renewal = self.issue(&key.used, now);
+            match &renewal {
+                Ok(()) => self.issued = now,
+                // The health of each role reports a certificate that has expired.
+                Err(error) if !has_failed => {
+                    tracing::error!("this node's certificate cannot be renewed: {error}")
+                }
+                Err(_) => {}
+            }
+            has_failed = renewal.is_err();
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! A node's data folder. It is laid out as that of `minimq`, which can therefore become the first node, and remembers its node in
+//! `node.properties`.
+
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+
+use minimq_common::acl::internal::{ConfiguredUsers, USERS_FILE, provide_users};
+use minimq_common::atomic_file;
+use minimq_common::properties_file::{PropertiesFile, append_pair};
+
+use super::options::Options;
+use super::peers::Place;
+use crate::cluster::name_servers;
+use crate::data::{ARCHIVE_FOLDER, DataFolder};
+
+const FILE: &str = "node.properties";
+const HEAD: &str =
+    "# Written by minimq node: whose folder this is, and on how many disks a message must be.\n";
+
+/// `minimq` would take messages into the store without the other members, and without its users.
+pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
+    match folder.join(FILE).exists() {
+        true => Err(format!(
+            "{} belongs to a node: start it with `minimq node`, or choose another folder with --data",
+            folder.display()
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The content of [`FILE`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Record {
+    set: String,
+    slot: usize,
+    /// `minInSyncReplicas`. It only grows.
+    copies: usize,
+}
+
+impl Record {
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let file = PropertiesFile::parse(bytes).map_err(|error| error.to_string())?;
+        let text = |key: &str| {
+            file.get(key)
+                .map(str::trim)
+                .ok_or_else(|| format!("{key} is missing"))
+        };
+        let number = |key: &str| {
+            text(key)?
+                .parse()
+                .map_err(|_| format!("{key} is no number"))
+        };
+        Ok(Self {
+            set: text("brokerName")?.to_owned(),
+            slot: number("slot")?,
+            copies: number("copies")?,
+        })
+    }
+
+    fn write(&self, folder: &Path) -> Result<(), String> {
+        let mut text = HEAD.to_owned();
+        append_pair(&mut text, "brokerName", &self.set);
+        append_pair(&mut text, "slot", &self.slot.to_string());
+        append_pair(&mut text, "copies", &self.copies.to_string());
+        atomic_file::write_with_backup(&folder.join(FILE), text.as_bytes())
+            .map_err(|error| error.to_string())
+    }
+
+    /// Refuses a list by which the folder would be another node's, or keep fewer copies.
+    fn check(&self, folder: &Path, place: &Place) -> Result<(), String> {
+        let folder = folder.display();
+        if self.set != place.set {
+            return Err(format!(
+                "{folder} belongs to the broker set {}, but these options make this node a member of {}: give it its earlier --peers and --join, or \
+                 an empty folder. If the first machine of its set has a new name, add --set brokerName={0} on all of them",
+                self.set, place.set
+            ));
+        }
+        if self.slot != place.slot {
+            return Err(format!(
+                "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end",
+                self.slot + 1,
+                place.slot + 1
+            ));
+        }
+        if self.copies > place.majority() {
+            return Err(format!(
+                "{folder} belongs to a set that keeps {} copies of each message, and this --peers is too short for that: list all machines, even \
+                 those that are down. If the folder has no messages yet, remove it",
+                self.copies
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct NodeFolder {
+    path: PathBuf,
+    set: String,
+    slot: usize,
+    copies: Cell<usize>,
+}
+
+impl NodeFolder {
+    pub(super) fn open(options: &Options, place: &Place) -> Result<Self, String> {
+        if place.set.is_empty() || place.set.starts_with('.') || place.set.contains('/') {
+            return Err(format!(
+                "brokerName={} cannot name a folder: choose a name such as broker-b",
+                place.set
+            ));
+        }
+        let path = DataFolder::claim_for_node(&options.data, &place.set)
+            .map_err(|error| error.to_string())?;
+        let stored = atomic_file::read_with_fallback(&path.join(FILE), Record::parse)
+            .map_err(|error| error.to_string())?;
+        let is_new = stored.is_none();
+        let record = match stored {
+            Some(stored) => stored.value,
+            None => first_record(&path, place)?,
+        };
+        record.check(&path, place)?;
+        let folder = Self {
+            path,
+            set: record.set.clone(),
+            slot: record.slot,
+            copies: Cell::new(record.copies),
+        };
+        if place.peers.len() > 1
+            && options.setting("archiveLocation").is_none()
+            && let Some(archive) = folder.local_archive()
+        {
+            return Err(format!(
+                "{} has archived messages, which the other nodes could not read. Copy it to S3 or to a shared folder, and name that place on all \
+                 nodes with --set archiveLocation=…",
+                archive.display()
+            ));
+        }
+        for needed in [folder.users(), folder.tls()] {
+            std::fs::create_dir_all(&needed)
+                .map_err(|error| format!("cannot create {}: {error}", needed.display()))?;
+        }
+        if is_new {
+            record.write(&folder.path)?;
+        }
+        // A member that has led or joined its set takes a missing file for lost users, and the first user comes only later.
+        if options.key.is_some()
+            && !folder
+                .users()
+                .join(minimq_broker::internal::USERS_REVISION_FILE)
+                .exists()
+        {
+            provide_users(
+                &folder.users().join(USERS_FILE),
+                &ConfiguredUsers::default(),
+                None,
+                true,
+            )
+            .map_err(|error| error.to_string())?;
+        }
+        Ok(folder)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The broker's `storePathRootDir`.
+    pub(super) fn store(&self) -> PathBuf {
+        self.path.join(&self.set)
+    }
+
+    /// The folder of `users.json`.
+    pub(super) fn users(&self) -> PathBuf {
+        self.store().join("config")
+    }
+
+    /// Where the broker stores the keys that are changed while it runs.
+    pub(super) fn changed_keys(&self) -> PathBuf {
+        self.store().join("config/broker.properties")
+    }
+
+    fn tls(&self) -> PathBuf {
+        self.path.join("tls")
+    }
+
+    /// This node's certificate with its private key.
+    pub(super) fn certificate(&self) -> PathBuf {
+        self.tls().join("node.pem")
+    }
+
+    pub(super) fn authorities(&self) -> PathBuf {
+        self.tls().join("ca.pem")
+    }
+
+    /// The archive of `minimq`, if it has put anything there.
+    pub(super) fn local_archive(&self) -> Option<PathBuf> {
+        Some(self.path.join(ARCHIVE_FOLDER)).filter(|archive| has_files(archive))
+    }
+
+    /// On how many disks a message must be before it is acknowledged.
+    pub(super) fn copies(&self) -> usize {
+        self.copies.get()
+    }
+
+    pub(super) fn raise_copies(&self, copies: usize) -> Result<(), String> {
+        assert!(copies > self.copies(), "the number of copies only grows");
+        Record {
+            set: self.set.clone(),
+            slot: self.slot,
+            copies,
+        }
+        .write(&self.path)?;
+        self.copies.set(copies);
+        Ok(())
+    }
+}
+
+/// For a folder that is empty, comes from `minimq`, or has a restored store.
+fn first_record(folder: &Path, place: &Place) -> Result<Record, String> {
+    let entries = std::fs::read_dir(folder)
+        .map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
+    let is_store = |name: &String| folder.join(name).join("commitlog").exists();
+    let names = entries
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let stores: Vec<String> = names.filter(is_store).collect();
+    if stores.iter().any(|store| *store != place.set) || name_servers::raft_members(folder) > 1 {
+        return Err(format!(
+            "{} has the files of other servers than one member of {}. Only the folder of a plain `minimq` can become a node: start with an empty \
+             folder, and restore a backup into it",
+            folder.display(),
+            place.set
+        ));
+    }
+    let has_messages = !stores.is_empty();
+    if has_messages && place.slot != 0 {
+        return Err(format!(
+            "{} has messages, so this machine must be the first one in --peers: change the order on all machines, or choose an empty folder with --data",
+            folder.display()
+        ));
+    }
+    Ok(Record {
+        set: place.set.clone(),
+        slot: place.slot,
+        // The store goes on taking messages while the others copy it.
+        copies: if has_messages { 1 } else { place.majority() },
+    })
+}
+
+fn has_files(folder: &Path) -> bool {
+    let mut entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.any(|entry| !entry.path().is_dir() || has_files(&entry.path()))
+}

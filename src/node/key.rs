@@ -1,0 +1,454 @@
+//! The cluster's key: a certificate authority (CA), the secret with which servers sign, and the first administrator's password.
+//!
+//! The file is in the format of properties. During a rotation it has two generations of CA and secret: servers accept both, and use one.
+
+use std::fs::OpenOptions;
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use minimq_common::properties_file::{PropertiesFile, append_pair};
+use minimq_common::user_text;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use ring::rand::{SecureRandom, SystemRandom};
+
+/// The name of the first administrator.
+pub(super) const ADMIN: &str = "admin";
+const VERSION: &str = "1";
+const MAX_FILE_BYTES: u64 = 64 << 10;
+const HEAD: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes and in a safe place.\n";
+
+/// The steps of a rotation, in their order. After each one, copy the file to all machines, and restart the nodes one by one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum RotationStep {
+    /// Add a new key, which nodes accept but do not use yet.
+    Accept,
+    /// Use the new key, and still accept the old one.
+    Use,
+    /// Remove the old key.
+    Drop,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeyError {
+    #[error(
+        "cannot read the key {path}: {source}. Copy it from the machine where `minimq node key` has made it"
+    )]
+    Read { path: PathBuf, source: io::Error },
+    #[error("cannot write {path}: {source}")]
+    Write { path: PathBuf, source: io::Error },
+    #[error(
+        "{path} is no key of a cluster, or is damaged: {reason}. Copy the whole file that `minimq node key` has made"
+    )]
+    Invalid { path: PathBuf, reason: String },
+    #[error("the next step for {path} is `--rotate {next}`")]
+    WrongStep { path: PathBuf, next: &'static str },
+    #[error("cannot make a key: {0}")]
+    Crypto(#[from] rcgen::Error),
+}
+
+/// One CA with the servers' secret that belongs to it.
+pub(super) struct Generation {
+    id: String,
+    pub(super) secret: String,
+    certificate: String,
+    private_key: KeyPair,
+}
+
+impl Generation {
+    fn new() -> Result<Self, KeyError> {
+        let (id, private_key) = (random_hex::<4>()?, KeyPair::generate()?);
+        Ok(Self {
+            certificate: authority(&id).self_signed(&private_key)?.pem(),
+            secret: random_hex::<24>()?,
+            id,
+            private_key,
+        })
+    }
+
+    /// The name under which servers sign with its secret.
+    pub(super) fn account(&self) -> String {
+        format!("node-{}", self.id)
+    }
+
+    pub(super) fn issuer(&self) -> Issuer<'_, &KeyPair> {
+        Issuer::new(authority(&self.id), &self.private_key)
+    }
+
+    fn read(file: &PropertiesFile, place: &str) -> Result<Self, String> {
+        let value = |name: &str| required(file, &format!("{place}.{name}"));
+        Ok(Self {
+            id: value("id")?,
+            secret: value("secret")?,
+            certificate: value("certificate")? + "\n",
+            private_key: KeyPair::from_pem(&value("privateKey")?)
+                .map_err(|error| format!("{place}.privateKey: {error}"))?,
+        })
+    }
+
+    fn write(&self, text: &mut String, place: &str) {
+        let private_key = self.private_key.serialize_pem();
+        for (name, value) in [
+            ("id", &self.id),
+            ("secret", &self.secret),
+            ("certificate", &self.certificate),
+            ("privateKey", &private_key),
+        ] {
+            append_pair(text, &format!("{place}.{name}"), value.trim());
+        }
+    }
+}
+
+fn authority(id: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("mini-MQ cluster {id}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn random_hex<const BYTES: usize>() -> Result<String, rcgen::Error> {
+    let mut bytes = [0; BYTES];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| rcgen::Error::RingUnspecified)?;
+    Ok(hex(&bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn required(file: &PropertiesFile, name: &str) -> Result<String, String> {
+    let value = file
+        .get(name)
+        .map(str::trim)
+        .filter(|value| !value.is_empty());
+    value
+        .map(str::to_owned)
+        .ok_or_else(|| format!("it lacks the line `{name}`"))
+}
+
+/// The generation that servers accept without using it.
+enum Rotation {
+    None,
+    Next(Generation),
+    Previous(Generation),
+}
+
+/// The content of a key's file.
+pub(super) struct ClusterKey {
+    /// It counts only when a cluster gets its first user.
+    pub(super) admin_password: String,
+    pub(super) used: Generation,
+    rotation: Rotation,
+}
+
+impl ClusterKey {
+    /// Also warns if other users of this machine can read the file.
+    pub(super) fn read_for_node(path: &Path) -> Result<Self, KeyError> {
+        let key = Self::read(path)?;
+        if std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
+            eprintln!(
+                "warning: every user of this machine can read {0}: run `chmod 600 {0}`",
+                path.display()
+            );
+        }
+        Ok(key)
+    }
+
+    fn read(path: &Path) -> Result<Self, KeyError> {
+        let mut bytes = Vec::new();
+        let read = std::fs::File::open(path)
+            .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
+        read.map_err(|source| KeyError::Read {
+            path: path.into(),
+            source,
+        })?;
+        Self::parse(&bytes).map_err(|reason| KeyError::Invalid {
+            path: path.into(),
+            reason,
+        })
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = user_text::read(bytes).map_err(|error| error.to_string())?;
+        let file = PropertiesFile::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+        let version = required(&file, "version")?;
+        if version != VERSION {
+            return Err(format!(
+                "it has version {version}, which needs a later release"
+            ));
+        }
+        let has = |place: &str| file.entries().any(|entry| entry.key.starts_with(place));
+        let key = Self {
+            admin_password: required(&file, "adminPassword")?,
+            used: Generation::read(&file, "used")?,
+            rotation: if has("next.") {
+                Rotation::Next(Generation::read(&file, "next")?)
+            } else if has("previous.") {
+                Rotation::Previous(Generation::read(&file, "previous")?)
+            } else {
+                Rotation::None
+            },
+        };
+        if required(&file, "checksum")? != checksum(&key.lines()) {
+            return Err("its checksum does not match".to_owned());
+        }
+        Ok(key)
+    }
+
+    fn lines(&self) -> String {
+        let mut text = String::new();
+        append_pair(&mut text, "version", VERSION);
+        append_pair(&mut text, "adminPassword", &self.admin_password);
+        self.used.write(&mut text, "used");
+        match &self.rotation {
+            Rotation::None => {}
+            Rotation::Next(next) => next.write(&mut text, "next"),
+            Rotation::Previous(previous) => previous.write(&mut text, "previous"),
+        }
+        text
+    }
+
+    fn to_text(&self) -> String {
+        let lines = self.lines();
+        format!("{HEAD}{lines}checksum={}\n", checksum(&lines))
+    }
+
+    /// The generations that servers accept.
+    pub(super) fn accepted(&self) -> impl Iterator<Item = &Generation> {
+        let other = match &self.rotation {
+            Rotation::None => None,
+            Rotation::Next(other) | Rotation::Previous(other) => Some(other),
+        };
+        std::iter::once(&self.used).chain(other)
+    }
+
+    /// The certificates of the accepted CAs, in PEM.
+    pub(super) fn authorities(&self) -> String {
+        self.accepted()
+            .map(|generation| generation.certificate.as_str())
+            .collect()
+    }
+}
+
+/// A key that was cut short or edited would show only as refusals between nodes.
+fn checksum(lines: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, lines.as_bytes());
+    hex(&digest.as_ref()[..8])
+}
+
+/// The file beside a key that clients get in order to trust the cluster.
+pub(super) fn authorities_file(key: &Path) -> PathBuf {
+    key.with_extension("ca.pem")
+}
+
+/// The file beside a key that has the first administrator's account, for `mqadmin --credentials`.
+pub(super) fn admin_file(key: &Path) -> PathBuf {
+    key.with_extension("admin.yml")
+}
+
+/// Who may read a file.
+#[derive(Clone, Copy)]
+pub(super) enum Readers {
+    Owner,
+    All,
+}
+
+/// Replaces a file in one step, and leaves no copy of the old secrets.
+pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), KeyError> {
+    let write = || {
+        let mut name = path.as_os_str().to_owned();
+        name.push(".new");
+        let _ = std::fs::remove_file(&name);
+        let mode = match readers {
+            Readers::Owner => 0o600,
+            Readers::All => 0o644,
+        };
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&name)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(name, path)?;
+        std::fs::File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
+    };
+    write().map_err(|source| KeyError::Write {
+        path: path.into(),
+        source,
+    })
+}
+
+/// Makes a key, unless the file has one, and the two files beside it. Returns what to tell the user.
+pub(super) fn create(path: &Path) -> Result<String, KeyError> {
+    let (key, is_new) = match ClusterKey::read(path) {
+        Ok(key) => (key, false),
+        Err(KeyError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => {
+            let key = ClusterKey {
+                admin_password: random_hex::<16>()?,
+                used: Generation::new()?,
+                rotation: Rotation::None,
+            };
+            replace_file(path, &key.to_text(), Readers::Owner)?;
+            (key, true)
+        }
+        Err(error) => return Err(error),
+    };
+    let (authorities, admin) = (authorities_file(path), admin_file(path));
+    replace_file(&authorities, &key.authorities(), Readers::All)?;
+    // The operator may have put a later password into the file of an existing key.
+    if is_new || !admin.exists() {
+        let account = format!(
+            "accessKey: {ADMIN}\nsecretKey: \"{}\"\n",
+            key.admin_password
+        );
+        replace_file(&admin, &account, Readers::Owner)?;
+    }
+    let state = if is_new {
+        "is the new key"
+    } else {
+        "exists already, and stays as it is"
+    };
+    let (path, authorities, admin) = (path.display(), authorities.display(), admin.display());
+    Ok(format!(
+        "{path} {state}. Copy it to each machine of the cluster, and to no client.\n\
+         {authorities} is the certificate of its CA. Give it to mqadmin and to applications.\n\
+         {admin} has the first password of the user {ADMIN}. Give it to mqadmin.\n\
+         Then run this on each machine, with the names of yours:\n  minimq node --peers mq1,mq2,mq3 --key {path}"
+    ))
+}
+
+/// Takes a step of a rotation. Returns what to tell the user.
+pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError> {
+    const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is ready.";
+    let ClusterKey {
+        admin_password,
+        used,
+        rotation,
+    } = ClusterKey::read(path)?;
+    let authorities = authorities_file(path);
+    let wrong_step = |next| {
+        Err(KeyError::WrongStep {
+            path: path.into(),
+            next,
+        })
+    };
+    let (used, rotation, afterwards) = match (step, rotation) {
+        (RotationStep::Accept, Rotation::None) => {
+            let afterwards = format!(
+                "Give {} to all clients, because it has both CAs now. Then go on with `--rotate use`.",
+                authorities.display()
+            );
+            (used, Rotation::Next(Generation::new()?), afterwards)
+        }
+        (RotationStep::Use, Rotation::Next(next)) => (
+            next,
+            Rotation::Previous(used),
+            "Then go on with `--rotate drop`.".to_owned(),
+        ),
+        (RotationStep::Drop, Rotation::Previous(_)) => {
+            let afterwards = format!(
+                "The old key is void then. Give {} to all clients, so that they stop trusting it.",
+                authorities.display()
+            );
+            (used, Rotation::None, afterwards)
+        }
+        (_, Rotation::None) => return wrong_step("accept"),
+        (_, Rotation::Next(_)) => return wrong_step("use"),
+        (_, Rotation::Previous(_)) => return wrong_step("drop"),
+    };
+    let key = ClusterKey {
+        admin_password,
+        used,
+        rotation,
+    };
+    replace_file(path, &key.to_text(), Readers::Owner)?;
+    replace_file(&authorities, &key.authorities(), Readers::All)?;
+    Ok(format!("{RESTART}\n{afterwards}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new_key() -> (tempfile::TempDir, PathBuf) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("cluster.key");
+        create(&path).unwrap();
+        (folder, path)
+    }
+
+    #[test]
+    fn a_key_is_private_and_a_second_command_does_not_replace_it() {
+        let (_folder, path) = new_key();
+        for secret in [&path, &admin_file(&path)] {
+            assert_eq!(
+                std::fs::metadata(secret).unwrap().permissions().mode() & 0o077,
+                0
+            );
+        }
+        let before = std::fs::read(&path).unwrap();
+        std::fs::remove_file(authorities_file(&path)).unwrap();
+        assert!(create(&path).unwrap().contains("exists already"));
+        assert_eq!(std::fs::read(&path).unwrap(), before);
+        assert!(authorities_file(&path).exists());
+    }
+
+    #[test]
+    fn a_key_survives_an_editor_but_no_change_of_its_content() {
+        let (_folder, path) = new_key();
+        let text = std::fs::read_to_string(&path).unwrap();
+        let on_windows = format!("\u{feff}{}", text.replace('\n', " \r\n"));
+        let utf16 = Vec::from_iter(on_windows.encode_utf16().flat_map(u16::to_le_bytes));
+        for saved in [on_windows.as_bytes(), &utf16, text.trim().as_bytes()] {
+            assert_eq!(ClusterKey::parse(saved).unwrap().to_text(), text);
+        }
+        for end in 0..text.trim().len() {
+            assert!(ClusterKey::parse(&text.as_bytes()[..end]).is_err(), "{end}");
+        }
+        let edited = text.replace("used.secret=", "used.secret=0");
+        assert_eq!(
+            ClusterKey::parse(edited.as_bytes()).err().unwrap(),
+            "its checksum does not match"
+        );
+    }
+
+    #[test]
+    fn the_steps_of_a_rotation_come_in_their_order() {
+        let (_folder, path) = new_key();
+        let accounts = || {
+            Vec::from_iter(
+                ClusterKey::read(&path)
+                    .unwrap()
+                    .accepted()
+                    .map(Generation::account),
+            )
+        };
+        let old = accounts().remove(0);
+        assert!(
+            rotate(&path, RotationStep::Use)
+                .unwrap_err()
+                .to_string()
+                .contains("--rotate accept")
+        );
+        rotate(&path, RotationStep::Accept).unwrap();
+        let new = accounts().remove(1);
+        assert_eq!(accounts(), [&*old, &*new]);
+        assert!(
+            rotate(&path, RotationStep::Drop)
+                .unwrap_err()
+                .to_string()
+                .contains("--rotate use")
+        );
+        rotate(&path, RotationStep::Use).unwrap();
+        assert_eq!(accounts(), [&*new, &*old]);
+        rotate(&path, RotationStep::Drop).unwrap();
+        assert_eq!(accounts(), [new]);
+    }
+}

@@ -1,0 +1,361 @@
+//! The machines of `--peers`, and which of them this one is.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_common::ready;
+use minimq_remoting::address::reserve;
+
+use super::options::Options;
+use crate::Ports;
+
+/// The ports of the other roles follow the name server's.
+pub(super) const HIGHEST_PORT: u16 = u16::MAX - 19;
+const USUAL_PORT: u16 = 9876;
+/// The name servers take no more.
+const MAX_PEERS: usize = 9;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A list as it was typed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PeerList(Vec<ListedPeer>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ListedPeer {
+    host: String,
+    port: Option<u16>,
+}
+
+impl FromStr for PeerList {
+    type Err = String;
+
+    fn from_str(list: &str) -> Result<Self, String> {
+        let parts = list
+            .split([',', ';'])
+            .map(str::trim)
+            .filter(|part| !part.is_empty());
+        let peers: Vec<ListedPeer> = parts.map(str::parse).collect::<Result<_, _>>()?;
+        match peers.len() {
+            0 => Err("name the machines, as in mq1,mq2,mq3".to_owned()),
+            count if count > MAX_PEERS => Err(format!(
+                "a set has at most {MAX_PEERS} machines, not {count}: add further sets with --join"
+            )),
+            _ => Ok(Self(peers)),
+        }
+    }
+}
+
+impl FromStr for ListedPeer {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || {
+            format!(
+                "`{text}` is no HOST or HOST:PORT with a port up to {HIGHEST_PORT}. Separate the machines by commas"
+            )
+        };
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if text.parse::<Ipv6Addr>().is_err() && !text.ends_with(']') => {
+                let port = port
+                    .parse()
+                    .ok()
+                    .filter(|port| (1..=HIGHEST_PORT).contains(port));
+                (host, Some(port.ok_or_else(wrong)?))
+            }
+            _ => (text, None),
+        };
+        let host = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_ascii_lowercase();
+        let is_label = |label: &str| {
+            (1..64).contains(&label.len())
+                && label
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
+        };
+        match host.parse::<IpAddr>() {
+            Ok(ip) if ip.is_unspecified() => {
+                Err(format!("{ip} is no address that other machines can reach"))
+            }
+            Err(_) if host.len() > 253 || !host.split('.').all(is_label) => Err(wrong()),
+            _ => Ok(Self { host, port }),
+        }
+    }
+}
+
+impl PeerList {
+    fn with_ports(&self, port: Option<u16>) -> Vec<Peer> {
+        let peer = |listed: &ListedPeer| Peer {
+            host: listed.host.clone(),
+            port: listed.port.or(port).unwrap_or(USUAL_PORT),
+        };
+        self.0.iter().map(peer).collect()
+    }
+}
+
+/// A node, by the address of its name server. It has that port even if it runs none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl Peer {
+    pub(super) fn address(&self) -> String {
+        self.address_with(self.port)
+    }
+
+    pub(super) fn address_with(&self, port: u16) -> String {
+        match self.host.contains(':') {
+            true => format!("[{}]:{port}", self.host),
+            false => format!("{}:{port}", self.host),
+        }
+    }
+
+    /// As a user would write it in the list.
+    pub(super) fn name(&self) -> String {
+        if self.port == USUAL_PORT {
+            self.host.clone()
+        } else {
+            self.address()
+        }
+    }
+
+    pub(super) fn ports(&self) -> Ports {
+        if self.port == USUAL_PORT {
+            Ports::Usual
+        } else {
+            Ports::From(self.port)
+        }
+    }
+
+    /// Empty if the name is unknown at the moment.
+    async fn look_up(&self) -> Vec<IpAddr> {
+        let found =
+            tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(self.address())).await;
+        found
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|address| address.ip())
+            .collect()
+    }
+}
+
+/// The names of these nodes, for a sentence.
+pub(super) fn names<'p>(peers: impl IntoIterator<Item = &'p Peer>) -> String {
+    Vec::from_iter(peers.into_iter().map(Peer::name)).join(", ")
+}
+
+/// Where this node stands in its cluster.
+#[derive(Debug)]
+pub(super) struct Place {
+    /// The members of its broker set.
+    pub(super) peers: Vec<Peer>,
+    /// Its position among them. That is its `brokerId`, and the id of its name server.
+    pub(super) slot: usize,
+    /// The nodes of the first set, if this one belongs to another.
+    joined: Option<Vec<Peer>>,
+    /// The `brokerName` of its set.
+    pub(super) set: String,
+    /// The address on which it listens.
+    pub(super) listen: IpAddr,
+    /// What the names in both lists stood for at the start.
+    pub(super) known_addresses: Vec<IpAddr>,
+}
+
+impl Place {
+    /// Waits while this machine could be one whose name is not known yet, as that of a new pod.
+    pub(super) async fn find(options: &Options) -> Result<Self, String> {
+        let peers = options.peers.with_ports(options.port);
+        let joined = options
+            .join
+            .as_ref()
+            .map(|list| list.with_ports(options.port));
+        let all = Vec::from_iter(peers.iter().chain(joined.iter().flatten()));
+        if let Some((_, twice)) = all
+            .iter()
+            .enumerate()
+            .find(|(at, peer)| all[..*at].contains(peer))
+        {
+            return Err(format!(
+                "{} is listed twice: name each machine once, and in --join only those of the first set",
+                twice.name()
+            ));
+        }
+        let mut has_told = false;
+        let (slot, addresses) = loop {
+            let addresses = join_all(all.iter().map(|peer| peer.look_up())).await;
+            if let Some(slot) = own_slot(options, &peers, &addresses)? {
+                break (slot, addresses);
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                let unknown = peers
+                    .iter()
+                    .zip(&addresses)
+                    .filter(|(_, found)| found.is_empty());
+                ready::announce(format_args!(
+                    "waiting for an address of {}: no other name in --peers is this machine. Correct the list, or add the names to DNS or /etc/hosts",
+                    names(unknown.map(|(peer, _)| peer))
+                ));
+            }
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
+        };
+        let own = own_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
+        // Debian maps a machine's own name to loopback, so that alone does not show that the cluster is on one machine.
+        let is_on_loopback = addresses
+            .iter()
+            .all(|found| found.iter().any(IpAddr::is_loopback));
+        let is_named_loopback =
+            peers[slot].host == "localhost" || peers[slot].host.parse::<IpAddr>().is_ok();
+        let listen = match own {
+            _ if is_on_loopback && is_named_loopback => own,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        if own.is_loopback() && is_named_loopback && !is_on_loopback {
+            return Err(format!(
+                "other machines cannot reach this one as {}: put its name or its address in --peers",
+                peers[slot].name()
+            ));
+        }
+        let set = match (options.setting("brokerName"), &joined) {
+            (Some(name), _) => name.to_owned(),
+            (None, None) => crate::cluster::broker_name(0),
+            (None, Some(_)) => format!(
+                "broker-{}",
+                peers[0]
+                    .name()
+                    .replace(|c: char| !c.is_ascii_alphanumeric(), "-")
+            ),
+        };
+        Ok(Self {
+            slot,
+            set,
+            listen: options.host.unwrap_or(listen),
+            known_addresses: addresses.concat(),
+            peers,
+            joined,
+        })
+    }
+
+    pub(super) fn own(&self) -> &Peer {
+        &self.peers[self.slot]
+    }
+
+    /// Only the nodes of the first set run name servers.
+    pub(super) fn is_in_first_set(&self) -> bool {
+        self.joined.is_none()
+    }
+
+    pub(super) fn name_servers(&self) -> &[Peer] {
+        self.joined.as_ref().unwrap_or(&self.peers)
+    }
+
+    /// As clients take them.
+    pub(super) fn name_server_list(&self) -> String {
+        Vec::from_iter(self.name_servers().iter().map(Peer::address)).join(";")
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        self.peers.len() / 2 + 1
+    }
+}
+
+/// The first of these addresses that this machine has, and that `--host` allows. IPv4 comes first.
+fn own_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
+    let is_allowed = |ip: &IpAddr| {
+        options
+            .host
+            .is_none_or(|host| host.is_unspecified() || host == *ip)
+    };
+    let own = addresses
+        .iter()
+        .copied()
+        .filter(is_allowed)
+        .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok());
+    own.min_by_key(IpAddr::is_ipv6)
+}
+
+/// `None`: it may be one of the peers without an address.
+fn own_slot(
+    options: &Options,
+    peers: &[Peer],
+    addresses: &[Vec<IpAddr>],
+) -> Result<Option<usize>, String> {
+    let is_own = |slot: &usize| {
+        options.port.is_none_or(|port| port == peers[*slot].port)
+            && own_address(options, &addresses[*slot]).is_some()
+    };
+    let own: Vec<usize> = (0..peers.len()).filter(is_own).collect();
+    match own[..] {
+        [slot] => Ok(Some(slot)),
+        [] if addresses[..peers.len()].iter().any(Vec::is_empty) => Ok(None),
+        [] => {
+            let listed = peers.iter().zip(addresses).map(|(peer, found)| {
+                format!(
+                    "{} is {}",
+                    peer.name(),
+                    SocketAddr::new(found[0], peer.port)
+                )
+            });
+            let limits = if options.host.is_some() || options.port.is_some() {
+                " with this --host and --port"
+            } else {
+                ""
+            };
+            Err(format!(
+                "--peers does not name this machine{limits}: {}. Add it to the list of all nodes",
+                Vec::from_iter(listed).join(", ")
+            ))
+        }
+        _ => Err(format!(
+            "{} are all on this machine: say which one this node is, with --host ADDRESS or --port PORT",
+            names(own.iter().map(|slot| &peers[*slot]))
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_takes_names_and_addresses_with_or_without_ports() {
+        let list: PeerList = " MQ1, mq-2.example:7000;10.0.0.3,::1,[fe80::1],[::2]:8,"
+            .parse()
+            .unwrap();
+        let addresses = Vec::from_iter(list.with_ports(Some(5)).iter().map(Peer::address));
+        assert_eq!(
+            addresses,
+            [
+                "mq1:5",
+                "mq-2.example:7000",
+                "10.0.0.3:5",
+                "[::1]:5",
+                "[fe80::1]:5",
+                "[::2]:8"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_wrong_list_is_refused_with_its_remedy() {
+        for (list, remedy) in [
+            ("", "name the machines"),
+            ("mq1 mq2", "Separate the machines by commas"),
+            ("mq1:0", "HOST:PORT"),
+            ("mq1:65535", "a port up to"),
+            ("http://mq1", "HOST:PORT"),
+            ("0.0.0.0", "no address that other machines can reach"),
+            ("a,b,c,d,e,f,g,h,i,j", "--join"),
+        ] {
+            let error = list.parse::<PeerList>().unwrap_err();
+            assert!(error.contains(remedy), "{list}: {error}");
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Starts, restarts and stops the roles of a node.
+
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use minimq_broker::internal::{LocalBrokers, start_in_node};
+use minimq_namesrv::internal::Ending;
+use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use tokio::sync::watch;
+
+use super::options::Options;
+use super::peers::Place;
+use super::settings::Settings;
+use crate::cluster::{DRAIN, inside};
+use crate::{filter_servers, proxy};
+
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Names a port that is taken before any role has started or written a file.
+pub(super) fn check_ports(options: &Options, place: &Place) -> Result<(), String> {
+    let ports = place.own().ports();
+    let broker = ports.broker(0);
+    let has_usual_proxy = options.has_proxy() && options.setting("grpcServerPort").is_none();
+    for (role, port, is_needed) in [
+        ("name server", place.own().port, place.is_in_first_set()),
+        ("broker", broker, true),
+        ("broker's VIP channel", broker - 2, true),
+        ("replication", broker + 1, true),
+        (
+            "filter server",
+            ports.filter_server(),
+            options.filter_servers > 0,
+        ),
+        ("proxy", ports.proxy(), has_usual_proxy),
+    ] {
+        let address = SocketAddr::new(place.listen, port);
+        if is_needed && let Err(error) = TcpListener::bind(address) {
+            return Err(format!(
+                "cannot listen on {address} for the {role}: {error}. Stop the program that has this port, or give all nodes other ports with --port"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A role that asks for a new start.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Restart {
+    NameServer,
+    Broker,
+}
+
+/// The running roles. One is `None` if this node has none, or if its restart has failed.
+pub(super) struct Roles<'s> {
+    settings: &'s Settings<'s>,
+    pub(super) name_server: Option<minimq_namesrv::Running>,
+    pub(super) broker: Option<minimq_broker::broker::Running>,
+    filter_server: Option<filter_servers::Running>,
+    proxy: Option<proxy::Running>,
+    local_brokers: LocalBrokers,
+    /// What keeps the node from being ready. The broker's health includes it, so that one probe answers for the whole node.
+    pub(super) problems: watch::Sender<ProblemList>,
+}
+
+impl<'s> Roles<'s> {
+    pub(super) async fn start(settings: &'s Settings<'s>) -> Result<Self, String> {
+        let mut roles = Self {
+            settings,
+            name_server: None,
+            broker: None,
+            filter_server: None,
+            proxy: None,
+            local_brokers: LocalBrokers::default(),
+            problems: watch::Sender::default(),
+        };
+        match roles.start_all().await {
+            Ok(()) => Ok(roles),
+            Err(error) => {
+                let _ = roles.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn start_all(&mut self) -> Result<(), String> {
+        let settings = self.settings;
+        let (place, keys) = (&settings.place, settings.broker()?.to_arc());
+        if place.is_in_first_set() {
+            self.name_server = Some(settings.start_name_server(&keys)?);
+        }
+        if settings.options.has_proxy() {
+            self.proxy = Some(proxy::start(
+                &settings.proxy(&keys),
+                &self.local_brokers,
+                false,
+            )?);
+        }
+        self.start_broker().await?;
+        if settings.options.filter_servers > 0 {
+            let ports = place.own().ports();
+            let listen = (
+                SocketAddr::new(place.listen, ports.filter_server()),
+                ports.filter_server_metrics(),
+            );
+            let broker = SocketAddr::new(inside(place.listen), ports.broker(0));
+            let own_keys = settings.filter_server(&keys);
+            let own_keys = own_keys
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()));
+            let started =
+                filter_servers::start(listen, broker, settings.advertised_host(), own_keys);
+            self.filter_server = Some(started.map_err(|error| error.to_string())?);
+        }
+        Ok(())
+    }
+
+    async fn start_broker(&mut self) -> Result<(), String> {
+        let mut starting = ProblemList::default();
+        starting.add(
+            Impact::NotReady,
+            ProblemKind::Server,
+            Some("the node is starting"),
+        );
+        self.problems.send_replace(starting);
+        let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
+        let started =
+            start_in_node(self.settings.broker()?, self.problems.subscribe(), proxy).await;
+        let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
+        self.local_brokers.add(&running);
+        self.broker = Some(running);
+        self.apply_copies();
+        Ok(())
+    }
+
+    /// Makes the broker wait for as many copies as the folder says.
+    pub(super) fn apply_copies(&self) {
+        if let Some(running) = self
+            .broker
+            .as_ref()
+            .filter(|_| !self.settings.has_chosen_copies())
+        {
+            let copies = self.settings.folder.copies();
+            running
+                .broker
+                .config
+                .override_with(|keys| keys.store.min_in_sync_replicas = copies);
+        }
+    }
+
+    /// Waits briefly until the broker knows its filter server.
+    pub(super) async fn until_filters_run(&self) {
+        if let Some(filter_server) = &self.filter_server {
+            let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, filter_server.registered()).await;
+        }
+    }
+
+    /// Waits until a role asks for a new start. An error: the name server needs an operator.
+    pub(super) async fn wanted_restart(&self) -> Result<Restart, String> {
+        let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
+        let broker = async { Some(self.broker.as_ref()?.broker.start_again.cancelled().await) };
+        tokio::select! {
+            Some(ending) = name_server => match ending {
+                Ending::Renewed(_) => Ok(Restart::NameServer),
+                Ending::Failed(reason) => Err(reason),
+            },
+            Some(()) = broker => Ok(Restart::Broker),
+        }
+    }
+
+    pub(super) async fn restart(&mut self, role: Restart) -> Result<(), String> {
+        match role {
+            Restart::NameServer => {
+                self.stop_name_server().await;
+                self.name_server = Some(
+                    self.settings
+                        .start_name_server(&self.settings.broker()?.to_arc())?,
+                );
+                Ok(())
+            }
+            Restart::Broker => {
+                self.stop_broker().await?;
+                self.start_broker().await
+            }
+        }
+    }
+
+    async fn stop_name_server(&mut self) {
+        if let Some(name_server) = self.name_server.take() {
+            name_server.stop(DRAIN).await;
+        }
+    }
+
+    async fn stop_broker(&mut self) -> Result<(), String> {
+        match self.broker.take() {
+            Some(broker) => broker
+                .stop()
+                .await
+                .map_err(|error| format!("the store did not close cleanly: {error}")),
+            None => Ok(()),
+        }
+    }
+
+    /// A master hands over before it stops. That needs its name server's vote, and its filter server serves until then.
+    pub(super) async fn stop(mut self) -> Result<(), String> {
+        let mut stopping = ProblemList::default();
+        stopping.add(
+            Impact::NotReady,
+            ProblemKind::Server,
+            Some("the node is stopping"),
+        );
+        self.problems.send_replace(stopping);
+        if let Some(proxy) = self.proxy.take() {
+            proxy.drain_and_stop().await;
+        }
+        let stopped = self.stop_broker().await;
+        if let Some(filter_server) = self.filter_server.take() {
+            filter_server.stop(Duration::ZERO).await;
+        }
+        self.stop_name_server().await;
+        stopped
+    }
+}

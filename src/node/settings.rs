@@ -1,0 +1,248 @@
+//! The keys of a node's roles. They follow from its options, its place, its folder and the cluster's key.
+
+use std::net::SocketAddr;
+
+use minimq_broker::BrokerConfig;
+use minimq_client::{ClientTls, Credentials};
+use minimq_common::config::{Config, Section, Sources};
+use minimq_common::properties_file::PropertiesFile;
+use minimq_remoting::address::own_ip;
+
+use super::folder::NodeFolder;
+use super::key::ClusterKey;
+use super::options::Options;
+use super::peers::{Peer, Place};
+use crate::cluster::name_servers::{self, Group, Setup};
+use crate::cluster::security::{self, Settings as Pairs, setting};
+use crate::data::LOG_FILE_SIZE;
+
+const MIN_IN_SYNC: &str = "minInSyncReplicas";
+
+pub(super) struct Settings<'o> {
+    pub(super) options: &'o Options,
+    pub(super) place: Place,
+    pub(super) folder: NodeFolder,
+    /// `None` with `--insecure`.
+    pub(super) key: Option<ClusterKey>,
+}
+
+impl Settings<'_> {
+    /// The host by which clients reach this node's broker and filter server.
+    pub(super) fn advertised_host(&self) -> &str {
+        self.options
+            .setting("brokerIP1")
+            .unwrap_or(&self.place.own().host)
+    }
+
+    /// The account with which this node signs.
+    pub(super) fn account(&self) -> Option<Credentials> {
+        self.key
+            .as_ref()
+            .map(|key| Credentials::new(key.used.account(), &key.used.secret))
+    }
+
+    /// The keys that all roles share. Peers check no host names, so they trust only the cluster's CA.
+    pub(super) fn tls(&self) -> Pairs {
+        let mode = self.options.setting("tls.server.mode");
+        if self.key.is_none() {
+            return Vec::from_iter(mode.map(|mode| setting("tls.server.mode", mode)));
+        }
+        vec![
+            setting("tls.server.mode", mode.unwrap_or("enforcing")),
+            setting("tls.server.certPath", self.folder.certificate().display()),
+            setting("tls.server.keyPath", self.folder.certificate().display()),
+            setting("tls.enable", true),
+            setting("tls.client.authServer", true),
+            setting(
+                "tls.client.trustCertPath",
+                self.folder.authorities().display(),
+            ),
+        ]
+    }
+
+    /// For the connections that the node itself opens.
+    pub(super) fn client_tls(&self) -> ClientTls {
+        let keys = self.tls();
+        ClientTls::of_server(|wanted| {
+            keys.iter()
+                .find(|(key, _)| key == wanted)
+                .map(|(_, value)| value.clone())
+        })
+    }
+
+    /// What `--set` may override.
+    fn broker_defaults(&self) -> Pairs {
+        let (place, ports) = (&self.place, self.place.own().ports());
+        let machines = [own_ip()]
+            .into_iter()
+            .chain(place.known_addresses.iter().copied())
+            .map(|ip| ip.to_string());
+        let proxies = Vec::from_iter(
+            ["127.0.0.1".to_owned(), "::1".to_owned()]
+                .into_iter()
+                .chain(machines),
+        );
+        let mut defaults = vec![
+            setting("brokerName", &place.set),
+            setting("brokerIP1", &place.own().host),
+            setting("grpcServerPort", ports.proxy()),
+            // The broker chooses its lease by this key when it starts. A set that is still growing lowers it afterwards.
+            setting(MIN_IN_SYNC, place.majority()),
+            setting("flushDiskType", "SYNC_FLUSH"),
+            setting("cleanFileForciblyEnable", false),
+            setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
+            setting("traceTopicEnable", true),
+            setting("trustedProxies", proxies.join(",")),
+            setting("metricsExporterType", "PROM"),
+            setting("metricsPromExporterPort", ports.metrics(Some(0))),
+        ];
+        if place.listen.is_loopback() {
+            defaults.push(setting("metricsPromExporterHost", place.listen));
+        }
+        defaults.extend(
+            self.folder
+                .local_archive()
+                .map(|archive| setting("archiveLocation", archive.display())),
+        );
+        defaults
+    }
+
+    /// What `mqadmin updateBrokerConfig` has stored, and then `--set`.
+    fn chosen_keys(&self) -> Result<Pairs, String> {
+        let path = self.folder.changed_keys();
+        let unreadable =
+            |error: &dyn std::fmt::Display| format!("cannot read {}: {error}", path.display());
+        let stored = match std::fs::read(&path) {
+            Ok(bytes) => PropertiesFile::parse(&bytes).map_err(|error| unreadable(&error))?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => PropertiesFile::default(),
+            Err(error) => return Err(unreadable(&error)),
+        };
+        let stored = stored
+            .entries()
+            .map(|entry| setting(entry.key, entry.value));
+        Ok(stored
+            .chain(
+                self.options
+                    .settings()
+                    .map(|(key, value)| setting(key, value)),
+            )
+            .collect())
+    }
+
+    /// Whether the operator has chosen a number of copies, which the node then leaves alone.
+    pub(super) fn has_chosen_copies(&self) -> bool {
+        self.chosen_keys()
+            .is_ok_and(|keys| keys.iter().any(|(key, _)| key == MIN_IN_SYNC))
+    }
+
+    fn derived_broker_keys(&self) -> Pairs {
+        let place = &self.place;
+        let mut derived = vec![
+            setting("namesrvAddr", place.name_server_list()),
+            setting("brokerId", place.slot),
+            setting("enableControllerMode", true),
+            setting("bindAddress", place.listen),
+            setting("listenPort", place.own().ports().broker(0)),
+            setting("storePathRootDir", self.folder.store().display()),
+        ];
+        derived.extend(self.tls());
+        if let Some(key) = &self.key {
+            derived.extend([
+                setting("authenticationEnabled", true),
+                setting("authorizationEnabled", true),
+                setting("accessKey", key.used.account()),
+                setting("secretKey", &key.used.secret),
+            ]);
+        }
+        derived
+    }
+
+    pub(super) fn broker(&self) -> Result<Config<BrokerConfig>, String> {
+        if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
+            return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or --insecure".to_owned());
+        }
+        let mut sources = Sources::default();
+        for (key, value) in [
+            self.broker_defaults(),
+            self.chosen_keys()?,
+            self.derived_broker_keys(),
+        ]
+        .iter()
+        .flatten()
+        {
+            sources.set_key(key, value);
+        }
+        let config = Config::<BrokerConfig>::load(&sources).map_err(|error| error.to_string())?;
+        config.get().check()?;
+        config.store_in(self.folder.changed_keys());
+        Ok(config)
+    }
+
+    /// The keys of the broker that also apply to the name server and the filter server.
+    fn shared_with(&self, broker: &BrokerConfig) -> Pairs {
+        let mut shared = self.tls();
+        shared.extend(security::accounts(broker));
+        broker.show(&mut |key, value| {
+            if key.name.starts_with("metrics") && key.name != "metricsPromExporterPort" {
+                shared.extend(
+                    value
+                        .filter(|value| !value.is_empty())
+                        .map(|value| setting(key.name, value)),
+                );
+            }
+        });
+        shared
+    }
+
+    pub(super) fn start_name_server(
+        &self,
+        broker: &BrokerConfig,
+    ) -> Result<minimq_namesrv::Running, String> {
+        let place = &self.place;
+        let mut settings = self.shared_with(broker);
+        // Without it, stock producers would move the keys of ordered topics to other sets during a failover.
+        settings.push(setting("orderMessageEnable", true));
+        let setup = Setup {
+            settings,
+            keeps_catalog: true,
+            users: security::users_of(broker),
+            set_size: Some(place.peers.len()),
+        };
+        let group = Group {
+            peers: place.peers.iter().map(Peer::address).collect(),
+            own: place.slot,
+        };
+        let listen = SocketAddr::new(place.listen, place.own().port);
+        let folder = name_servers::own_folder(self.folder.path(), 0);
+        name_servers::start_member(
+            &group,
+            (listen, place.own().ports().metrics(None)),
+            &folder,
+            &setup,
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    pub(super) fn filter_server(&self, broker: &BrokerConfig) -> Pairs {
+        let mut settings = self.shared_with(broker);
+        settings.extend(security::of_filter_server(broker));
+        settings.push(setting(
+            "allowFilterUploads",
+            self.options.allow_filter_uploads,
+        ));
+        settings
+    }
+
+    /// The broker's keys, as the proxy takes them.
+    pub(super) fn proxy(&self, broker: &BrokerConfig) -> BrokerConfig {
+        let mut keys = broker.clone();
+        if let Some(certificate) = &self.options.proxy_cert {
+            // Towards other servers it stays a member of the cluster.
+            (keys.client_tls.cert, keys.client_tls.key) =
+                (keys.tls_cert.take(), keys.tls_key.take());
+            (keys.tls_cert, keys.tls_key) =
+                (Some(certificate.clone()), self.options.proxy_key.clone());
+        }
+        keys
+    }
+}

@@ -1,0 +1,112 @@
+//! What a node prints when it starts, and when it is ready. No secret is among it, because this output goes to logs.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+use minimq_common::ready;
+use minimq_mqadmin::Console;
+
+use super::key::{ADMIN, admin_file, authorities_file};
+use super::peers::names;
+use super::settings::Settings;
+
+pub(super) fn announce_start(settings: &Settings<'_>) {
+    let place = &settings.place;
+    let others = Vec::from_iter(place.peers.iter().filter(|peer| *peer != place.own()));
+    let own = format!(
+        "{} is node {} of {} in {}",
+        place.own().name(),
+        place.slot + 1,
+        place.peers.len(),
+        place.set
+    );
+    match others[..] {
+        [] => ready::announce(format_args!(
+            "{own}. Each message is on one disk until you add machines to --peers"
+        )),
+        _ => ready::announce(format_args!("{own}, and waits for {}", names(others))),
+    }
+    if place.peers.len() == 2 {
+        eprintln!("warning: two nodes stop taking messages when either is lost: add a third");
+    }
+    if settings.key.is_none() && !place.listen.is_loopback() {
+        eprintln!(
+            "warning: with --insecure, anyone who can connect to this machine can use the cluster"
+        );
+    }
+}
+
+pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>, took: Duration) {
+    let place = &settings.place;
+    let (own, name_servers) = (place.own(), place.name_server_list());
+    let mut text = format!(
+        "mini-MQ is ready after {} ms\n  name servers  {name_servers}\n",
+        took.as_millis()
+    );
+    if settings.options.has_proxy() {
+        let port = settings
+            .options
+            .setting("grpcServerPort")
+            .and_then(|port| port.parse().ok());
+        _ = writeln!(
+            text,
+            "  proxy         {}",
+            own.address_with(port.unwrap_or(own.ports().proxy()))
+        );
+    }
+    if let Some(console) = console {
+        let port = console
+            .address()
+            .trim_end_matches('/')
+            .rsplit(':')
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        _ = writeln!(
+            text,
+            "  console       {}, from elsewhere after: ssh -L {port}:127.0.0.1:{port} {}",
+            console.address(),
+            own.host
+        );
+    }
+    _ = writeln!(text, "  data          {}", settings.folder.path().display());
+    let key = settings
+        .options
+        .key
+        .as_deref()
+        .map(|key| Path::new(key.file_name().unwrap_or_default()));
+    match key {
+        None => {
+            _ = write!(
+                text,
+                "Set up mqadmin:\n  mqadmin context add minimq -n '{name_servers}'\n  mqadmin context use minimq"
+            )
+        }
+        Some(key) => {
+            let (admin, authorities) = (admin_file(key), authorities_file(key));
+            let (admin, authorities) = (admin.display(), authorities.display());
+            let cluster = settings
+                .options
+                .setting("brokerClusterName")
+                .unwrap_or("DefaultCluster");
+            _ = write!(
+                text,
+                "Set up mqadmin with the two files that `minimq node key` has written beside the key. The console takes the same user, {ADMIN}:\n  \
+                 mqadmin context add minimq -n '{name_servers}' --credentials {admin} --tls-ca {authorities}\n  \
+                 mqadmin context use minimq\n\
+                 Give an application {authorities}, and a user of its own:\n  \
+                 mqadmin user create shop -p PASSWORD\n  \
+                 mqadmin createAcl -c {cluster} -s User:shop -r Topic:Orders,Group:shop -a Pub,Sub -d Allow"
+            );
+        }
+    }
+    if !place.is_in_first_set() {
+        _ = write!(
+            text,
+            "\nSpread an existing topic to this set:\n  mqadmin topic resize Orders --sets broker-a,{}",
+            place.set
+        );
+    }
+    ready::announce(text);
+}

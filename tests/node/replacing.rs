@@ -1,0 +1,83 @@
+//! Lost disks.
+
+use super::*;
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password() {
+    let mut machines = Machines::three();
+    std::fs::copy(
+        machines.path("cluster.admin.yml"),
+        machines.path("first.yml"),
+    )
+    .unwrap();
+    machines.ok("user alter admin -p the-second-password");
+    std::fs::write(
+        machines.path("cluster.admin.yml"),
+        "accessKey: admin\nsecretKey: the-second-password\n",
+    )
+    .unwrap();
+    let bodies = ["before-0", "before-1", "before-2"];
+    for (machine, body) in bodies.into_iter().enumerate() {
+        machines.eventually(&format!("topic produce T {body}"));
+        machines.lose(machine);
+        // The next loss follows at once, so "ready" must mean that it votes and has all messages.
+        machines.start_again(machine);
+        for line in [
+            format!("getBrokerConfig -b {}", machines.broker(machine)),
+            format!(
+                "updateKvConfig -s a -k b -v c -n {}",
+                machines.address(machine)
+            ),
+        ] {
+            assert_eq!(
+                machines
+                    .run_bare(&format!("{line} --credentials first.yml --tls"))
+                    .status,
+                3,
+                "{line}"
+            );
+            machines.ok(&line);
+        }
+    }
+    machines.node(0).kill();
+    machines.eventually("topic create AfterAll");
+    machines.assert_has("T", &bodies);
+}
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn two_empty_disks_found_no_second_cluster() {
+    let mut machines = Machines::three();
+    machines.ok("topic produce T kept");
+    machines.node(2).kill();
+    for machine in [0, 1] {
+        machines.lose(machine);
+    }
+    for machine in [0, 1] {
+        machines.node(machine).spawn_again();
+    }
+    machines.node(0).line("not ready: this node has no vote");
+    machines.node(2).spawn_again();
+    machines.node(0).line("remove the Raft log of each");
+    assert!(!machines.is_ready(0) && !machines.is_ready(1));
+
+    // The remedy of docs/node-reference.md.
+    for machine in 0..3 {
+        machines.node(machine).kill();
+        std::fs::remove_dir_all(machines.path(&format!("data-{machine}/namesrv"))).unwrap();
+    }
+    for machine in 0..3 {
+        machines.node(machine).spawn_again();
+    }
+    machines.eventually(&format!(
+        "electMaster -b {} --force --yes -n {}",
+        machines.broker(2),
+        machines.address(2)
+    ));
+    for machine in 0..3 {
+        machines.node(machine).line(READY);
+    }
+    machines.assert_has("T", &["kept"]);
+    machines.ok("cluster status");
+}

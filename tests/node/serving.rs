@@ -1,0 +1,242 @@
+//! What three new nodes give, without any setting.
+
+use minimq_client::{ClientTls, Filter, Message, Outcome};
+use minimq_testkit::Signal;
+
+use super::*;
+
+#[test]
+fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
+    let mut machines = Machines::new(3);
+    let others = format!("waits for {}, {}", machines.address(1), machines.address(2));
+    machines
+        .spawn(0, &[0, 1, 2], "--key cluster.key")
+        .line(&others);
+    let silent = format!("waiting for {}, which does not answer", machines.address(2));
+    machines.node(0).line(&silent);
+    assert!(!machines.is_ready(0));
+    machines.spawn(1, &[0, 1, 2], "--key cluster.key");
+    machines.spawn(2, &[0, 1, 2], "--key cluster.key");
+    for machine in 0..3 {
+        machines.node(machine).line("createAcl");
+        assert!(machines.is_ready(machine));
+    }
+
+    let output = machines.node(0).output();
+    assert_says(&output, &["console       https://127.0.0.1:", "ssh -L"]);
+    let password = std::fs::read_to_string(machines.path("cluster.admin.yml")).unwrap();
+    let password = password.split('"').nth(1).unwrap();
+    assert!(!output.contains(password) && !machines.node(0).log().contains(password));
+    let advised = Vec::from_iter(
+        output
+            .lines()
+            .filter_map(|line| line.strip_prefix("  mqadmin ")),
+    );
+    assert_eq!(advised.len(), 4, "{output}");
+    for line in advised.into_iter().chain([
+        "topic create Orders",
+        "cluster status",
+        "cluster health --check",
+    ]) {
+        let mut command = tool();
+        command
+            .args(line.replace('\'', "").split(' '))
+            .current_dir(machines.folder.path())
+            .env("XDG_CONFIG_HOME", machines.path("config"));
+        let run = finish(&mut command);
+        assert_eq!(run.status, 0, "{line}: {run:?}");
+    }
+
+    let as_shop = "--access-key shop --secret-key PASSWORD";
+    assert_eq!(
+        machines
+            .run_bare(&format!(
+                "topic produce Orders book {as_shop} --tls-ca cluster.ca.pem"
+            ))
+            .status,
+        0
+    );
+    machines.ok("topic create Salaries");
+    assert_says(
+        &machines
+            .run_bare(&format!("topic produce Salaries none {as_shop} --tls"))
+            .err,
+        &["no permission"],
+    );
+    assert_eq!(
+        machines
+            .run_bare("topic produce Orders unsigned --tls")
+            .status,
+        3
+    );
+    assert_eq!(
+        machines
+            .run_bare("updateKvConfig -s a -k b -v c --tls")
+            .status,
+        3
+    );
+    assert_says(
+        &machines
+            .run_bare(&format!("topic produce Orders plain {as_shop}"))
+            .err,
+        &["--tls-ca"],
+    );
+    machines.key("other.key");
+    assert_says(
+        &machines.run_bare("topic list --tls-ca other.ca.pem").err,
+        &["certificate"],
+    );
+    machines.assert_has("Orders", &["book"]);
+
+    for (key, value) in [
+        ("flushDiskType", "SYNC_FLUSH"),
+        ("minInSyncReplicas", "2"),
+        ("cleanFileForciblyEnable", "false"),
+        ("brokerHeartbeatInterval", "250"),
+        ("archiveLocation", ""),
+    ] {
+        assert_eq!(machines.broker_key(1, key), value, "{key}");
+    }
+}
+
+#[test]
+fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
+    let mut machines = Machines::three();
+    machines.ok("topic produce T first");
+    for machine in 0..3 {
+        machines.node(machine).signal(Signal::KILL);
+    }
+    for machine in 0..3 {
+        machines.node(machine).wait();
+        machines.node(machine).spawn_again();
+    }
+    for machine in 0..3 {
+        machines.node(machine).line(READY);
+    }
+    machines.assert_has("T", &["first"]);
+
+    let state = machines.eventually("getSyncStateSet -b broker-a");
+    let is_master =
+        |machine: &usize| state.contains(&format!("#MasterAddr\t{}", machines.broker(*machine)));
+    let master = (0..3).find(is_master).unwrap_or_else(|| panic!("{state}"));
+    for slave in (0..3).filter(|machine| *machine != master) {
+        machines.node(slave).kill();
+    }
+    assert_ne!(machines.run("topic produce T alone").status, 0);
+    WAIT.until("the last node says that it is not ready", || {
+        !machines.is_ready(master)
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; .ci/run runs it"]
+async fn no_send_fails_while_all_nodes_are_restarted_by_sigterm() {
+    let mut machines = Machines::three();
+    machines.ok("user create shop -p secret-of-shop -t Super");
+    let producer = machines
+        .client("shop", "secret-of-shop")
+        .await
+        .producer("P")
+        .timeout(WAIT.0)
+        .build()
+        .await
+        .unwrap();
+    let restarts = tokio::task::spawn_blocking(move || {
+        for machine in 0..3 {
+            machines.node(machine).stop();
+            machines.start_again(machine);
+        }
+        machines
+    });
+    let mut sent = Vec::new();
+    while !restarts.is_finished() {
+        sent.push(sent.len().to_string());
+        let receipt = producer
+            .send(Message::new("T", sent[sent.len() - 1].clone()))
+            .await
+            .unwrap();
+        assert_eq!(receipt.status, minimq_client::SendStatus::Stored);
+    }
+    restarts
+        .await
+        .unwrap()
+        .assert_has("T", &Vec::from_iter(sent.iter().map(String::as_str)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_upload_filters_only_with_the_option() {
+    let mut machines = Machines::new(1);
+    let module = include_str!("../../src/demo/price.wat");
+    let start = async |machines: &Machines| {
+        let client = machines.client("shop", "secret-of-shop").await;
+        let consumer = client
+            .push_consumer("G")
+            .subscribe("T", Filter::wasm(module));
+        let consumer = consumer.run(|_| async { Outcome::Done }).await?;
+        consumer.ready().await
+    };
+    machines.start_all(&[0], "--key cluster.key");
+    machines.ok("topic create T");
+    machines.ok("user create shop -p secret-of-shop -t Super");
+    assert_says(
+        &start(&machines).await.unwrap_err().to_string(),
+        &["--allow-filter-uploads"],
+    );
+    machines.node(0).stop();
+    machines.start_all(&[0], "--key cluster.key --allow-filter-uploads");
+    start(&machines).await.unwrap();
+}
+
+#[test]
+fn set_and_apply_work_and_a_key_that_is_changed_later_survives_a_restart() {
+    let mut machines = Machines::new(1);
+    std::fs::write(machines.path("cluster.yml"), "topics:\n  Applied: {}\n").unwrap();
+    std::fs::create_dir_all(machines.path("data-0/lost+found")).unwrap();
+    let options = "--key cluster.key --apply cluster.yml --set flushDiskType=ASYNC_FLUSH --set tls.server.mode=permissive --filter-servers 0";
+    machines.start_all(&[0], options);
+    assert_says(&machines.ok("topic list"), &["Applied"]);
+    assert_eq!(machines.broker_key(0, "flushDiskType"), "ASYNC_FLUSH");
+    assert_says(
+        &machines
+            .run_bare("sendMessage -t Applied -p plain --credentials cluster.admin.yml")
+            .out,
+        &["SEND_OK"],
+    );
+
+    machines.ok(&format!(
+        "updateBrokerConfig -b {} -k fileReservedTime -v 100",
+        machines.broker(0)
+    ));
+    machines.node(0).stop();
+    machines.start_again(0);
+    assert_eq!(machines.broker_key(0, "fileReservedTime"), "100");
+}
+
+#[test]
+fn only_the_proxy_shows_the_certificate_of_the_operator() {
+    let mut machines = Machines::new(1);
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    std::fs::write(machines.path("own.pem"), own.cert.pem()).unwrap();
+    std::fs::write(machines.path("own.key"), own.signing_key.serialize_pem()).unwrap();
+    machines.start_all(
+        &[0],
+        "--key cluster.key --proxy-cert own.pem --proxy-key own.key",
+    );
+    machines.ok("topic create T");
+
+    let trusting = ClientTls::from_keys(|key| match key {
+        "tls.client.trustCertPath" => Some(machines.path("own.pem").display().to_string()),
+        "tls.test.mode.enable" => Some("false".to_owned()),
+        _ => None,
+    })
+    .to_rustls()
+    .unwrap();
+    let handshake = |port: u16| {
+        let mut connection =
+            rustls::ClientConnection::new(trusting.clone(), "localhost".try_into().unwrap())
+                .unwrap();
+        connection.complete_io(&mut std::net::TcpStream::connect(("127.0.0.1", port)).unwrap())
+    };
+    handshake(machines.ports[0] + 4).unwrap();
+    handshake(machines.ports[0] + 10).unwrap_err();
+}
