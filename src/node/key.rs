@@ -8,6 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
@@ -70,6 +71,10 @@ impl Generation {
     /// The name under which servers sign with its secret.
     pub(super) fn account(&self) -> String {
         format!("node-{}", self.id)
+    }
+
+    pub(super) fn credentials(&self) -> Credentials {
+        Credentials::new(self.account(), &self.secret)
     }
 
     pub(super) fn issuer(&self) -> Issuer<'_, &KeyPair> {

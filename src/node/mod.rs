@@ -8,7 +8,8 @@
 //! | `folder` | what the data folder remembers of its node |
 //! | `settings` | the keys of the roles |
 //! | `roles` | starts, restarts and stops the roles |
-//! | `progress` | what a running node has yet to do before it is ready |
+//! | `setup` | the catalog, the first user and `--apply` |
+//! | `progress` | whether it is ready |
 //! | `greetings` | what is wrong between this node and the others |
 //! | `welcome` | what it prints when it is ready |
 
@@ -21,6 +22,7 @@ mod peers;
 mod progress;
 mod roles;
 mod settings;
+mod setup;
 mod welcome;
 
 use std::time::Instant;

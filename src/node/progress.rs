@@ -1,37 +1,28 @@
-//! What a running node has yet to do, and whether it is ready. It is ready when the loss of another node would be survived as far as
-//! that depends on this one: it votes, and has all messages.
+//! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages, and is set up.
 
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
 use minimq_broker::internal::{Membership, health, membership};
-use minimq_client::Client;
 use minimq_common::ready;
 use minimq_mqadmin::Console;
-use minimq_protocol::body::UserInfo;
-use minimq_protocol::internal::catalog::sets::Standing;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
-use super::key::{ADMIN, ClusterKey};
 use super::roles::Roles;
 use super::settings::Settings;
+use super::setup::Setup;
 use super::welcome;
 use crate::command_line::start_console;
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A wait is printed when it has lasted this long.
 const TELL_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) struct Progress<'s> {
     settings: &'s Settings<'s>,
     begun: Instant,
-    /// `mqadmin cluster init` has run. A set that it has not admitted needs an operator.
-    has_run_init: bool,
-    /// Why the last step of the set-up has failed, and when.
-    failure: Option<(String, Instant)>,
-    has_applied_file: bool,
+    setup: Setup<'s>,
     has_been_ready: bool,
     wait: Option<Wait>,
     console: Option<Console>,
@@ -48,16 +39,14 @@ impl<'s> Progress<'s> {
         Self {
             settings,
             begun,
-            has_run_init: false,
-            failure: None,
-            has_applied_file: settings.options.apply.is_none(),
+            setup: Setup::new(settings),
             has_been_ready: false,
             wait: None,
             console: None,
         }
     }
 
-    /// Returns only if the node cannot go on, with the reason. May be cancelled, because each step can be repeated.
+    /// Returns only if the node cannot go on, with the reason. May be cancelled.
     pub(super) async fn follow(&mut self, roles: &Roles<'_>) -> String {
         loop {
             if let Some(broker) = &roles.broker
@@ -84,25 +73,11 @@ impl<'s> Progress<'s> {
         }
         let mut problems = self.why_no_member(roles, &member);
         if problems.is_ready() {
-            if self
-                .failure
-                .as_ref()
-                .is_none_or(|(_, then)| then.elapsed() > RETRY_AFTER)
-            {
-                self.failure = self
-                    .set_up(broker, &member)
-                    .await
-                    .err()
-                    .map(|why| (why, Instant::now()));
-            }
             problems.add(
                 Impact::NotReady,
                 ProblemKind::Catalog,
-                self.why_not_set_up(&member),
+                self.setup.advance(roles, &member).await,
             );
-        }
-        if problems.is_ready() && !self.has_applied_file {
-            self.apply_file(roles).await?;
         }
         roles.problems.send_replace(problems.clone());
         if !self.has_been_ready {
@@ -128,108 +103,20 @@ impl<'s> Progress<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.place.set;
-        let not_in_sync = match member {
-            Membership {
-                has_role: false, ..
-            } => Some(format!("{set} has no master yet")),
-            Membership {
-                is_in_sync: false, ..
-            } => Some(format!("this node has yet to copy all messages of {set}")),
-            Membership {
-                in_sync, required, ..
-            } if in_sync < required => Some(format!(
-                "{in_sync} of the {required} nodes that {set} needs are in sync"
-            )),
-            _ => None,
+        let not_in_sync = if !member.has_role {
+            Some(format!("{set} has no master yet"))
+        } else if !member.is_in_sync {
+            Some(format!("this node has yet to copy all messages of {set}"))
+        } else if member.in_sync < member.required {
+            Some(format!(
+                "{} of the {} nodes that {set} needs are in sync",
+                member.in_sync, member.required
+            ))
+        } else {
+            None
         };
         problems.add(Impact::NotReady, ProblemKind::Replication, not_in_sync);
         problems
-    }
-
-    /// The master of the first set gives the cluster its catalog, and then its first user. So no empty disk revives the first password.
-    async fn set_up(&mut self, broker: &Running, member: &Membership) -> Result<(), String> {
-        let settings = self.settings;
-        if !member.is_master || !settings.place.is_in_first_set() {
-            return Ok(());
-        }
-        let lacks_catalog = matches!(
-            member.standing,
-            Standing::NoCatalog | Standing::Lost | Standing::Outside
-        );
-        if lacks_catalog && !self.has_run_init {
-            let warnings = minimq_mqadmin::init_catalog(
-                &settings.place.name_server_list(),
-                settings.tls(),
-                settings.account(),
-            )
-            .await?;
-            warnings
-                .iter()
-                .for_each(|warning| tracing::warn!("{warning}"));
-            self.has_run_init = true;
-        }
-        match &settings.key {
-            Some(key) if member.catalog_has_had_no_user => self
-                .create_admin(broker, key)
-                .await
-                .map_err(|error| error.to_string()),
-            _ => Ok(()),
-        }
-    }
-
-    async fn create_admin(&self, broker: &Running, key: &ClusterKey) -> minimq_client::Result<()> {
-        let mut admin = UserInfo::default();
-        admin.username = ADMIN.to_owned();
-        admin.password = Some(key.admin_password.clone());
-        admin.user_type = Some("Super".to_owned());
-        let mut client = Client::builder()
-            .name_servers(self.settings.place.name_server_list())
-            .tls(self.settings.client_tls());
-        if let Some(account) = self.settings.account() {
-            client = client.credentials(account);
-        }
-        client
-            .build()
-            .await?
-            .admin()
-            .create_user(broker.advertised(), &admin)
-            .await
-    }
-
-    fn why_not_set_up(&self, member: &Membership) -> Option<String> {
-        let lacks = if member.standing != Standing::Member && !self.has_been_ready {
-            "the cluster's catalog"
-        } else if self.settings.key.is_some() && !member.has_users_of_catalog {
-            "the cluster's users"
-        } else {
-            return None;
-        };
-        let cause = self
-            .failure
-            .as_ref()
-            .map(|(why, _)| format!(": {why}"))
-            .unwrap_or_default();
-        Some(format!("this node does not have {lacks} yet{cause}"))
-    }
-
-    async fn apply_file(&mut self, roles: &Roles<'_>) -> Result<(), String> {
-        let settings = self.settings;
-        if let Some(file) = &settings.options.apply {
-            // The file may deploy filters.
-            roles.until_filters_run().await;
-            let warnings = minimq_mqadmin::apply_file(
-                file,
-                &settings.place.name_server_list(),
-                settings.tls(),
-                settings.account(),
-            )
-            .await?;
-            warnings
-                .iter()
-                .for_each(|warning| eprintln!("warning: {warning}"));
-        }
-        self.has_applied_file = true;
-        Ok(())
     }
 
     fn tell_wait(&mut self, reason: String) {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::options::Options;
 use super::peers::Place;
 use super::settings::Settings;
-use crate::cluster::{DRAIN, inside};
+use crate::cluster::DRAIN;
 use crate::{filter_servers, proxy};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -102,7 +102,7 @@ impl<'s> Roles<'s> {
                 SocketAddr::new(place.listen, ports.filter_server()),
                 ports.filter_server_metrics(),
             );
-            let broker = SocketAddr::new(inside(place.listen), ports.broker(0));
+            let broker = settings.own_broker();
             let own_keys = settings.filter_server(&keys);
             let own_keys = own_keys
                 .iter()

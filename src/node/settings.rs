@@ -12,6 +12,7 @@ use super::folder::NodeFolder;
 use super::key::ClusterKey;
 use super::options::Options;
 use super::peers::{Peer, Place};
+use crate::cluster::inside;
 use crate::cluster::name_servers::{self, Group, Setup};
 use crate::cluster::security::{self, Settings as Pairs, setting};
 use crate::data::LOG_FILE_SIZE;
@@ -36,9 +37,15 @@ impl Settings<'_> {
 
     /// The account with which this node signs.
     pub(super) fn account(&self) -> Option<Credentials> {
-        self.key
-            .as_ref()
-            .map(|key| Credentials::new(key.used.account(), &key.used.secret))
+        self.key.as_ref().map(|key| key.used.credentials())
+    }
+
+    /// Where the other roles of this node reach its broker.
+    pub(super) fn own_broker(&self) -> SocketAddr {
+        SocketAddr::new(
+            inside(self.place.listen),
+            self.place.own().ports().broker(0),
+        )
     }
 
     /// The keys that all roles share. Peers check no host names, so they trust only the cluster's CA.

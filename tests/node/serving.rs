@@ -213,6 +213,33 @@ fn set_and_apply_work_and_a_key_that_is_changed_later_survives_a_restart() {
 }
 
 #[test]
+fn three_nodes_apply_one_file_and_keep_running_while_it_is_wrong() {
+    let mut machines = Machines::new(3);
+    std::fs::write(
+        machines.path("cluster.yml"),
+        "topics:\n  Applied: { kweues: 1 }\n",
+    )
+    .unwrap();
+    for machine in 0..3 {
+        machines.spawn(machine, &[0, 1, 2], "--key cluster.key --apply cluster.yml");
+    }
+    machines.node(0).line("not ready: --apply fails");
+    machines.node(0).says("kweues");
+    assert!(!machines.is_ready(0));
+    machines.ok("topic create Served");
+    std::fs::write(
+        machines.path("cluster.new"),
+        "topics:\n  Applied: {}\ngroups:\n  billing: {}\n",
+    )
+    .unwrap();
+    std::fs::rename(machines.path("cluster.new"), machines.path("cluster.yml")).unwrap();
+    for machine in 0..3 {
+        machines.node(machine).line(READY);
+    }
+    assert_says(&machines.ok("topic list"), &["Applied", "Served"]);
+}
+
+#[test]
 fn only_the_proxy_shows_the_certificate_of_the_operator() {
     let mut machines = Machines::new(1);
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

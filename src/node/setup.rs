@@ -1,0 +1,167 @@
+//! What a node does once it is a member: the first master creates the catalog and the first user, and each node applies its cluster file.
+
+use std::time::{Duration, Instant};
+
+use minimq_broker::internal::Membership;
+use minimq_client::Client;
+use minimq_protocol::body::UserInfo;
+use minimq_protocol::internal::catalog::sets::Standing;
+
+use super::key::{ADMIN, ClusterKey};
+use super::roles::Roles;
+use super::settings::Settings;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) struct Setup<'s> {
+    settings: &'s Settings<'s>,
+    /// `mqadmin cluster init` has run. A set that it has not admitted needs an operator.
+    has_run_init: bool,
+    failure: Option<Failure>,
+    is_done: bool,
+}
+
+/// A step fails while there is no master, or if the cluster file is wrong. The node serves all the same, and tries again.
+struct Failure {
+    reason: String,
+    at: Instant,
+}
+
+impl<'s> Setup<'s> {
+    pub(super) fn new(settings: &'s Settings<'s>) -> Self {
+        Self {
+            settings,
+            has_run_init: false,
+            failure: None,
+            is_done: false,
+        }
+    }
+
+    /// Takes the steps that are due. Returns what is still missing. May be cancelled, because each step can be repeated.
+    pub(super) async fn advance(
+        &mut self,
+        roles: &Roles<'_>,
+        member: &Membership,
+    ) -> Option<String> {
+        if self.is_done {
+            return None;
+        }
+        if let Some(failure) = self
+            .failure
+            .as_ref()
+            .filter(|failure| failure.at.elapsed() < RETRY_AFTER)
+        {
+            return Some(failure.reason.clone());
+        }
+        self.failure = None;
+        match self.take_steps(roles, member).await {
+            Ok(missing) => {
+                self.is_done = missing.is_none();
+                missing
+            }
+            Err(reason) => {
+                self.failure = Some(Failure {
+                    reason: reason.clone(),
+                    at: Instant::now(),
+                });
+                Some(reason)
+            }
+        }
+    }
+
+    async fn take_steps(
+        &mut self,
+        roles: &Roles<'_>,
+        member: &Membership,
+    ) -> Result<Option<String>, String> {
+        let settings = self.settings;
+        if member.is_master && settings.place.is_in_first_set() {
+            self.create_catalog(member)
+                .await
+                .map_err(|why| format!("the catalog cannot be created: {why}"))?;
+            // The administrator is created in the catalog and not by each start, so no empty disk revives the first password.
+            if let Some(key) = settings
+                .key
+                .as_ref()
+                .filter(|_| member.catalog_has_had_no_user)
+            {
+                self.create_admin(key)
+                    .await
+                    .map_err(|why| format!("the user {ADMIN} cannot be created: {why}"))?;
+            }
+        }
+        let set = &settings.place.set;
+        match member.standing {
+            Standing::Member => {}
+            Standing::Outside => {
+                return Ok(Some(format!(
+                    "{set} is outside of the cluster's catalog: see `mqadmin cluster join {set} --dry-run`"
+                )));
+            }
+            _ => {
+                return Ok(Some(
+                    "this node does not have the cluster's catalog yet".to_owned(),
+                ));
+            }
+        }
+        if settings.key.is_some() && !member.has_users_of_catalog {
+            return Ok(Some(
+                "this node does not have the cluster's users yet".to_owned(),
+            ));
+        }
+        if let Some(file) = &settings.options.apply {
+            // The file may deploy filters.
+            roles.until_filters_run().await;
+            let applied = minimq_mqadmin::apply_file(
+                file,
+                &settings.place.name_server_list(),
+                settings.tls(),
+                settings.account(),
+            )
+            .await;
+            for warning in
+                applied.map_err(|why| format!("--apply fails, and is tried again: {why}"))?
+            {
+                eprintln!("warning: {warning}");
+            }
+        }
+        Ok(None)
+    }
+
+    async fn create_catalog(&mut self, member: &Membership) -> Result<(), String> {
+        let settings = self.settings;
+        let lacks_catalog = matches!(
+            member.standing,
+            Standing::NoCatalog | Standing::Lost | Standing::Outside
+        );
+        if lacks_catalog && !self.has_run_init {
+            for warning in minimq_mqadmin::init_catalog(
+                &settings.place.name_server_list(),
+                settings.tls(),
+                settings.account(),
+            )
+            .await?
+            {
+                tracing::warn!("{warning}");
+            }
+            self.has_run_init = true;
+        }
+        Ok(())
+    }
+
+    async fn create_admin(&self, key: &ClusterKey) -> minimq_client::Result<()> {
+        let settings = self.settings;
+        let mut admin = UserInfo::default();
+        admin.username = ADMIN.to_owned();
+        admin.password = Some(key.admin_password.clone());
+        admin.user_type = Some("Super".to_owned());
+        let builder = Client::builder()
+            .name_servers(settings.place.name_server_list())
+            .tls(settings.client_tls());
+        let client = builder.credentials(key.used.credentials()).build().await?;
+        client
+            .admin()
+            .create_user(&settings.own_broker().to_string(), &admin)
+            .await
+    }
+}
