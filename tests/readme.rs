@@ -413,8 +413,17 @@ fn links_lead_to_files_and_headings_that_exist() {
 
 #[test]
 fn the_units_name_programs_and_files_that_exist() {
-    for entry in std::fs::read_dir(root().join("conf/systemd")).unwrap() {
-        let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
+    // `packaging/install/check nodes` runs the commands of these.
+    let of_nodes = [
+        "minimq-node.service",
+        "minimq-backup.service",
+        "minimq-backup.timer",
+    ];
+    let units = std::fs::read_dir(root().join("conf/systemd"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    for unit in units.filter(|unit| !of_nodes.iter().any(|name| unit.ends_with(name))) {
+        let text = std::fs::read_to_string(unit).unwrap();
         let start = text
             .lines()
             .find_map(|line| line.strip_prefix("ExecStart="));

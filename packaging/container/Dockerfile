@@ -14,7 +14,7 @@ ENV MINIMQ_METRICSEXPORTERTYPE=PROM
 USER 10001:10001
 WORKDIR /data
 VOLUME /data
-EXPOSE 8081 9876 10909 10911
+EXPOSE 8081 9876 10909 10911 10912 10920
 HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["minimq", "probe"]
 
 # Clients on the host reach published ports at 127.0.0.1. The container's own address is often out of their reach.

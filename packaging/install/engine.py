@@ -29,8 +29,8 @@ def run(*command: str | Path, env: Env | None = None, status: int = 0) -> str:
     return done.stdout
 
 
-def until(what: str, test: Callable[[], object]) -> None:
-    end, reason = time.monotonic() + 60, ""
+def until(what: str, test: Callable[[], object], seconds: int = 60) -> None:
+    end, reason = time.monotonic() + seconds, ""
     while time.monotonic() < end:
         try:
             if test():
@@ -38,7 +38,7 @@ def until(what: str, test: Callable[[], object]) -> None:
         except (AssertionError, OSError) as error:
             reason = str(error)
         time.sleep(0.2)
-    raise TimeoutError(f"not within 60 s: {what}. {reason}")
+    raise TimeoutError(f"not within {seconds} s: {what}. {reason}")
 
 
 def stop(*processes: Process) -> None:
