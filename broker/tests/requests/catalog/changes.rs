@@ -1,8 +1,11 @@
 //! Topics and groups are defined at one set, and the others obey.
 
+use std::time::Duration;
+
 use minimq_protocol::body::{SetModeRequest, TopicConfig, TopicsToSet};
 
 use super::*;
+use crate::requests::support::let_pass;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attributes_concern_the_cluster_and_placements_the_set_that_is_asked() {
@@ -197,7 +200,7 @@ async fn what_a_set_cannot_apply_is_pending_and_the_rest_is_applied() {
     assert_eq!(texts(&a, "Unread").await, ["waits"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_draining_set_gets_no_topic_and_a_paused_topic_keeps_its_placements() {
     let mut site = Site::new().await;
     let (a, _) = site.member("a", &[]).await;
@@ -213,6 +216,12 @@ async fn a_draining_set_gets_no_topic_and_a_paused_topic_keeps_its_placements() 
     for request in [create("T"), delete_topic("T")] {
         refused(&a, request, "--abort").await;
     }
+    let figures = a.figures().await;
+    assert!(
+        figures["problems"].contains("sends to T are paused") && !figures.contains_key("trouble"),
+        "{figures:?}"
+    );
+    let_pass(Duration::from_secs(120)).await;
     until_health_says(&a, "sends to T are paused").await;
 }
 
