@@ -7,7 +7,8 @@ use minimq_common::acl::internal::SERVER_ACCOUNTS_FILE;
 use minimq_common::properties_file::append_pair;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 
-use super::key::{Generation, KeyError, Readers, replace_file};
+use super::files::{Readers, replace_file};
+use super::key::{Generation, KeyError};
 use super::settings::Settings;
 
 /// gRPC checks the host name, and cannot check a list of them. So all nodes share a name that an operator can put into DNS.
@@ -26,7 +27,7 @@ pub(super) struct Certificate<'s> {
 
 impl<'s> Certificate<'s> {
     /// Writes all derived files.
-    pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, String> {
+    pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, KeyError> {
         let certificate = Self {
             settings,
             issued: SystemTime::now(),
@@ -43,10 +44,9 @@ impl<'s> Certificate<'s> {
             &folder.users().join(SERVER_ACCOUNTS_FILE),
             &accounts,
             Readers::Owner,
-        )
-        .and_then(|()| replace_file(&folder.authorities(), &key.authorities(), Readers::All))
-        .and_then(|()| certificate.issue(&key.used, certificate.issued))
-        .map_err(|error| error.to_string())?;
+        )?;
+        replace_file(&folder.authorities(), &key.authorities(), Readers::All)?;
+        certificate.issue(&key.used, certificate.issued)?;
         Ok(certificate)
     }
 
@@ -79,7 +79,11 @@ impl<'s> Certificate<'s> {
         let private_key = KeyPair::generate()?;
         let text = params.signed_by(&private_key, &authority.issuer())?.pem()
             + &private_key.serialize_pem();
-        replace_file(&self.settings.folder.certificate(), &text, Readers::Owner)
+        Ok(replace_file(
+            &self.settings.folder.certificate(),
+            &text,
+            Readers::Owner,
+        )?)
     }
 
     /// Renews it each day, and when the clock is set by more than that.

@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use minimq_common::acl::internal::{ConfiguredUsers, USERS_FILE, provide_users};
-use minimq_common::atomic_file;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
+use super::files::{Readers, replace_file};
 use super::options::Options;
 use super::peers::Place;
 use crate::cluster::name_servers;
@@ -38,6 +38,22 @@ struct Record {
 }
 
 impl Record {
+    fn read(folder: &Path) -> Result<Option<Self>, String> {
+        let path = folder.join(FILE);
+        let record = match std::fs::read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            read => read
+                .map_err(|error| error.to_string())
+                .and_then(|bytes| Self::parse(&bytes)),
+        };
+        record.map(Some).map_err(|why| {
+            format!(
+                "cannot read {}: {why}. Correct it, or start this node with an empty folder",
+                path.display()
+            )
+        })
+    }
+
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let file = PropertiesFile::parse(bytes).map_err(|error| error.to_string())?;
         let text = |key: &str| {
@@ -62,8 +78,7 @@ impl Record {
         append_pair(&mut text, "brokerName", &self.set);
         append_pair(&mut text, "slot", &self.slot.to_string());
         append_pair(&mut text, "copies", &self.copies.to_string());
-        atomic_file::write_with_backup(&folder.join(FILE), text.as_bytes())
-            .map_err(|error| error.to_string())
+        replace_file(&folder.join(FILE), &text, Readers::All).map_err(|error| error.to_string())
     }
 
     /// Refuses a list by which the folder would be another node's, or keep fewer copies.
@@ -111,11 +126,10 @@ impl NodeFolder {
         }
         let path = DataFolder::claim_for_node(&options.data, &place.set)
             .map_err(|error| error.to_string())?;
-        let stored = atomic_file::read_with_fallback(&path.join(FILE), Record::parse)
-            .map_err(|error| error.to_string())?;
+        let stored = Record::read(&path)?;
         let is_new = stored.is_none();
         let record = match stored {
-            Some(stored) => stored.value,
+            Some(stored) => stored,
             None => first_record(&path, place)?,
         };
         record.check(&path, place)?;

@@ -2,9 +2,8 @@
 //!
 //! The file is in the format of properties. During a rotation it has two generations of CA and secret: servers accept both, and use one.
 
-use std::fs::OpenOptions;
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
@@ -13,6 +12,8 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};
+
+use super::files::{Readers, WriteError, replace_file};
 
 /// The name of the first administrator.
 pub(super) const ADMIN: &str = "admin";
@@ -37,8 +38,8 @@ pub(super) enum KeyError {
         "cannot read the key {path}: {source}. Copy it from the machine where `minimq node key` has made it"
     )]
     Read { path: PathBuf, source: io::Error },
-    #[error("cannot write {path}: {source}")]
-    Write { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Write(#[from] WriteError),
     #[error(
         "{path} is no key of a cluster, or is damaged: {reason}. Copy the whole file that `minimq node key` has made"
     )]
@@ -255,39 +256,6 @@ pub(super) fn authorities_file(key: &Path) -> PathBuf {
 /// The file beside a key that has the first administrator's account, for `mqadmin --credentials`.
 pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
-}
-
-/// Who may read a file.
-#[derive(Clone, Copy)]
-pub(super) enum Readers {
-    Owner,
-    All,
-}
-
-/// Replaces a file in one step, and leaves no copy of the old secrets.
-pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), KeyError> {
-    let write = || {
-        let mut name = path.as_os_str().to_owned();
-        name.push(".new");
-        let _ = std::fs::remove_file(&name);
-        let mode = match readers {
-            Readers::Owner => 0o600,
-            Readers::All => 0o644,
-        };
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&name)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(name, path)?;
-        std::fs::File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
-    };
-    write().map_err(|source| KeyError::Write {
-        path: path.into(),
-        source,
-    })
 }
 
 /// Makes a key, unless the file has one, and the two files beside it. Returns what to tell the user.

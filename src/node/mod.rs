@@ -5,7 +5,7 @@
 //! | `options` | the command line |
 //! | `peers` | the list of machines, and this one's slot in it |
 //! | `key`, `certificate` | the cluster's key, and the files that a node derives from it |
-//! | `folder` | what the data folder remembers of its node |
+//! | `folder`, `files` | what the data folder remembers of its node, and how that is written |
 //! | `settings` | the keys of the roles |
 //! | `roles` | starts, restarts and stops the roles |
 //! | `setup` | the catalog, the first user and `--apply` |
@@ -14,6 +14,7 @@
 //! | `welcome` | what it prints when it is ready |
 
 mod certificate;
+mod files;
 mod folder;
 mod greetings;
 mod key;
@@ -96,7 +97,7 @@ async fn serve(options: &Options) -> Result<(), String> {
     let _logging = logging::init(&log, "minimq").map_err(|error| error.to_string())?;
     program::warn_and_raise_limits(&config);
 
-    let mut certificate = Certificate::install(&settings)?;
+    let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let greetings = Greetings::new(&settings)?;
     let mut roles = Roles::start(&settings).await?;
     welcome::announce_start(&settings);

@@ -63,21 +63,12 @@ fn two_empty_disks_found_no_second_cluster() {
     assert!(!machines.is_ready(0) && !machines.is_ready(1));
 
     // The remedy of docs/node-reference.md.
-    for machine in 0..3 {
-        machines.node(machine).kill();
-        std::fs::remove_dir_all(machines.path(&format!("data-{machine}/namesrv"))).unwrap();
-    }
-    for machine in 0..3 {
-        machines.node(machine).spawn_again();
-    }
-    machines.eventually(&format!(
-        "electMaster -b {} --force --yes -n {}",
-        machines.broker(2),
-        machines.address(2)
-    ));
-    for machine in 0..3 {
-        machines.node(machine).line(READY);
-    }
+    machines.lose(0);
+    machines.lose(1);
+    machines.node(2).kill();
+    std::fs::remove_dir_all(machines.path("data-2/namesrv")).unwrap();
+    std::fs::remove_file(machines.path("data-2/node.properties")).unwrap();
+    machines.start_all(&[2, 0, 1], "--key cluster.key");
     machines.assert_has("T", &["kept"]);
     machines.ok("cluster status");
 }

@@ -1,0 +1,46 @@
+//! Writes the small files of a node and its key.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {path}: {source}")]
+pub(super) struct WriteError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+/// Who may read a file.
+#[derive(Clone, Copy)]
+pub(super) enum Readers {
+    Owner,
+    All,
+}
+
+/// Replaces a file in one step, and leaves no backup that would keep an old secret or undo the change.
+pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), WriteError> {
+    let write = || {
+        let mut name = path.as_os_str().to_owned();
+        name.push(".new");
+        let _ = std::fs::remove_file(&name);
+        let mode = match readers {
+            Readers::Owner => 0o600,
+            Readers::All => 0o644,
+        };
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&name)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(name, path)?;
+        File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
+    };
+    write().map_err(|source| WriteError {
+        path: path.into(),
+        source,
+    })
+}
