@@ -216,11 +216,14 @@ async fn a_draining_set_gets_no_topic_and_a_paused_topic_keeps_its_placements() 
     for request in [create("T"), delete_topic("T")] {
         refused(&a, request, "--abort").await;
     }
-    let figures = a.figures().await;
-    assert!(
-        figures["problems"].contains("sends to T are paused") && !figures.contains_key("trouble"),
-        "{figures:?}"
-    );
+    minimq_testkit::wait::until_async("only a warning of the pause", async || {
+        let figures = a.figures().await;
+        let warns = figures
+            .get("problems")
+            .is_some_and(|all| all.contains("sends to T are paused"));
+        warns && !figures.contains_key("trouble")
+    })
+    .await;
     let_pass(Duration::from_secs(120)).await;
     until_health_says(&a, "sends to T are paused").await;
 }
