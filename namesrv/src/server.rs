@@ -245,6 +245,7 @@ impl Running {
     pub fn why_no_vote(&self) -> Option<String> {
         let consensus = self.state.consensus.as_ref()?;
         let general = match (consensus.leader(), consensus.is_voter()) {
+            (Some(_), true) if self.state.warms_up() => "it waits for the masters to register",
             (Some(_), true) => return None,
             (Some(_), false) => "it is joining the other name servers",
             (None, _) => "the name servers have no leader",

@@ -4,7 +4,8 @@
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use minimq_common::acl::internal::{ConfiguredUsers, USERS_FILE, provide_users};
+use minimq_broker::internal::USERS_REVISION_FILE;
+use minimq_common::acl::internal::USERS_FILE;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::files::{Readers, replace_file};
@@ -14,6 +15,8 @@ use crate::cluster::name_servers;
 use crate::data::{ARCHIVE_FOLDER, DataFolder};
 
 const FILE: &str = "node.properties";
+/// Each store has it.
+const LOG_FOLDER: &str = "commitlog";
 const HEAD: &str =
     "# Written by minimq node: whose folder this is, and on how many disks a message must be.\n";
 
@@ -93,7 +96,8 @@ impl Record {
         }
         if self.slot != place.slot {
             return Err(format!(
-                "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end",
+                "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end. \
+                 If this node has never been ready, remove the folder instead",
                 self.slot + 1,
                 place.slot + 1
             ));
@@ -121,6 +125,13 @@ impl NodeFolder {
         if place.set.is_empty() || place.set.starts_with('.') || place.set.contains('/') {
             return Err(format!(
                 "brokerName={} cannot name a folder: choose a name such as broker-b",
+                place.set
+            ));
+        }
+        if options.data.join(LOG_FOLDER).exists() {
+            let data = options.data.display();
+            return Err(format!(
+                "{data} is the store of a broker, and a node keeps that one level down: move its content to {data}/{}",
                 place.set
             ));
         }
@@ -157,19 +168,13 @@ impl NodeFolder {
             record.write(&folder.path)?;
         }
         // A member that has led or joined its set takes a missing file for lost users, and the first user comes only later.
+        let users = folder.users().join(USERS_FILE);
         if options.key.is_some()
-            && !folder
-                .users()
-                .join(minimq_broker::internal::USERS_REVISION_FILE)
-                .exists()
+            && !users.exists()
+            && !folder.users().join(USERS_REVISION_FILE).exists()
         {
-            provide_users(
-                &folder.users().join(USERS_FILE),
-                &ConfiguredUsers::default(),
-                None,
-                true,
-            )
-            .map_err(|error| error.to_string())?;
+            replace_file(&users, "{ \"users\": [] }\n", Readers::Owner)
+                .map_err(|error| error.to_string())?;
         }
         Ok(folder)
     }
@@ -233,7 +238,7 @@ impl NodeFolder {
 fn first_record(folder: &Path, place: &Place) -> Result<Record, String> {
     let entries = std::fs::read_dir(folder)
         .map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
-    let is_store = |name: &String| folder.join(name).join("commitlog").exists();
+    let is_store = |name: &String| folder.join(name).join(LOG_FOLDER).exists();
     let names = entries
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());

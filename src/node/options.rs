@@ -42,14 +42,8 @@ pub(super) enum NodeAction {
 #[group(id = "node options")]
 pub(super) struct Options {
     /// The machines that keep copies of the same messages, this one included. Give all of them the same list, and add new ones at its end.
-    #[arg(
-        long,
-        value_name = "HOST[:PORT],…",
-        required = true,
-        default_value = "localhost",
-        hide_default_value = true
-    )]
-    pub(super) peers: PeerList,
+    #[arg(long, value_name = "HOST[:PORT],…", required = true, num_args = 1..)]
+    pub(super) peers: Vec<PeerList>,
     /// The cluster's key, from `minimq node key FILE`.
     #[arg(long, value_name = "FILE", conflicts_with = "insecure")]
     pub(super) key: Option<PathBuf>,
@@ -57,8 +51,8 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) insecure: bool,
     /// Make the machines of --peers a further broker set of a cluster. The value is the --peers of that cluster's first set.
-    #[arg(long, value_name = "HOST[:PORT],…")]
-    pub(super) join: Option<PeerList>,
+    #[arg(long, value_name = "HOST[:PORT],…", num_args = 1..)]
+    pub(super) join: Vec<PeerList>,
     /// Folder for this node's files.
     #[arg(long, value_name = "DIR", default_value = "minimq-data")]
     pub(super) data: PathBuf,

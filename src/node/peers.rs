@@ -19,7 +19,7 @@ const MAX_PEERS: usize = 9;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A list as it was typed.
+/// A list as it was typed. With blanks in it, the shell makes it several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PeerList(Vec<ListedPeer>);
 
@@ -38,12 +38,9 @@ impl FromStr for PeerList {
             .map(str::trim)
             .filter(|part| !part.is_empty());
         let peers: Vec<ListedPeer> = parts.map(str::parse).collect::<Result<_, _>>()?;
-        match peers.len() {
-            0 => Err("name the machines, as in mq1,mq2,mq3".to_owned()),
-            count if count > MAX_PEERS => Err(format!(
-                "a set has at most {MAX_PEERS} machines, not {count}: add further sets with --join"
-            )),
-            _ => Ok(Self(peers)),
+        match peers.is_empty() {
+            true => Err("name the machines, as in mq1,mq2,mq3".to_owned()),
+            false => Ok(Self(peers)),
         }
     }
 }
@@ -87,13 +84,17 @@ impl FromStr for ListedPeer {
     }
 }
 
-impl PeerList {
-    fn with_ports(&self, port: Option<u16>) -> Vec<Peer> {
-        let peer = |listed: &ListedPeer| Peer {
-            host: listed.host.clone(),
-            port: listed.port.or(port).unwrap_or(USUAL_PORT),
-        };
-        self.0.iter().map(peer).collect()
+fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String> {
+    let peer = |listed: &ListedPeer| Peer {
+        host: listed.host.clone(),
+        port: listed.port.or(port).unwrap_or(USUAL_PORT),
+    };
+    let peers = Vec::from_iter(lists.iter().flat_map(|list| &list.0).map(peer));
+    match peers.len() {
+        count if count > MAX_PEERS => Err(format!(
+            "a set has at most {MAX_PEERS} machines, not {count}: add further sets with --join"
+        )),
+        _ => Ok(peers),
     }
 }
 
@@ -171,11 +172,9 @@ pub(super) struct Place {
 impl Place {
     /// Waits while this machine could be one whose name is not known yet, as that of a new pod.
     pub(super) async fn find(options: &Options) -> Result<Self, String> {
-        let peers = options.peers.with_ports(options.port);
-        let joined = options
-            .join
-            .as_ref()
-            .map(|list| list.with_ports(options.port));
+        let peers = with_ports(&options.peers, options.port)?;
+        let joined =
+            Some(with_ports(&options.join, options.port)?).filter(|joined| !joined.is_empty());
         let all = Vec::from_iter(peers.iter().chain(joined.iter().flatten()));
         if let Some((_, twice)) = all
             .iter()
@@ -329,7 +328,12 @@ mod tests {
         let list: PeerList = " MQ1, mq-2.example:7000;10.0.0.3,::1,[fe80::1],[::2]:8,"
             .parse()
             .unwrap();
-        let addresses = Vec::from_iter(list.with_ports(Some(5)).iter().map(Peer::address));
+        let addresses = Vec::from_iter(
+            with_ports(&[list], Some(5))
+                .unwrap()
+                .iter()
+                .map(Peer::address),
+        );
         assert_eq!(
             addresses,
             [
@@ -354,7 +358,10 @@ mod tests {
             ("0.0.0.0", "no address that other machines can reach"),
             ("a,b,c,d,e,f,g,h,i,j", "--join"),
         ] {
-            let error = list.parse::<PeerList>().unwrap_err();
+            let error = list
+                .parse()
+                .and_then(|list| with_ports(&[list], None))
+                .unwrap_err();
             assert!(error.contains(remedy), "{list}: {error}");
         }
     }

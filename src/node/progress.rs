@@ -71,7 +71,8 @@ impl<'s> Progress<'s> {
             settings.folder.raise_copies(settings.place.majority())?;
             roles.apply_copies();
         }
-        let mut problems = self.why_no_member(roles, &member);
+        let of_membership = self.why_no_member(roles, &member);
+        let mut problems = of_membership.clone();
         if problems.is_ready() {
             problems.add(
                 Impact::NotReady,
@@ -79,10 +80,13 @@ impl<'s> Progress<'s> {
                 self.setup.advance(roles, &member).await,
             );
         }
-        roles.problems.send_replace(problems.clone());
+        roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // The node's own problems come first, because the broker's often follow from them.
-            let mut problems = problems.problems.into_iter().chain(health(broker).problems);
+            // Causes come first. Health has the broker's own problems, such as a full disk, before those of the set-up.
+            let mut problems = of_membership
+                .problems
+                .into_iter()
+                .chain(health(broker).problems);
             match problems.find(|problem| problem.impact == Impact::NotReady) {
                 Some(problem) => self.tell_wait(problem.reason),
                 None => self.welcome(roles).await,

@@ -36,7 +36,8 @@ pub(super) fn check_ports(options: &Options, place: &Place) -> Result<(), String
         let address = SocketAddr::new(place.listen, port);
         if is_needed && let Err(error) = TcpListener::bind(address) {
             return Err(format!(
-                "cannot listen on {address} for the {role}: {error}. Stop the program that has this port, or give all nodes other ports with --port"
+                "cannot listen on {address} for the {role}: {error}. If no node runs here already, stop the program that has this port, or give \
+                 all nodes other ports with --port"
             ));
         }
     }
@@ -157,7 +158,10 @@ impl<'s> Roles<'s> {
     /// Waits until a role asks for a new start. An error: the name server needs an operator.
     pub(super) async fn wanted_restart(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
-        let broker = async { Some(self.broker.as_ref()?.broker.start_again.cancelled().await) };
+        let broker = async {
+            self.broker.as_ref()?.broker.start_again.cancelled().await;
+            Some(())
+        };
         tokio::select! {
             Some(ending) = name_server => match ending {
                 Ending::Renewed(_) => Ok(Restart::NameServer),
@@ -212,10 +216,20 @@ impl<'s> Roles<'s> {
         if let Some(proxy) = self.proxy.take() {
             proxy.drain_and_stop().await;
         }
-        let stopped = self.stop_broker().await;
-        if let Some(filter_server) = self.filter_server.take() {
-            filter_server.stop(Duration::ZERO).await;
-        }
+        let has_handed_over = self
+            .broker
+            .as_ref()
+            .map(|running| running.broker.stopping.clone());
+        let filter_server = self.filter_server.take();
+        let stop_filter_server = async {
+            if let Some(has_handed_over) = has_handed_over {
+                has_handed_over.cancelled().await;
+            }
+            if let Some(filter_server) = filter_server {
+                filter_server.stop(Duration::ZERO).await;
+            }
+        };
+        let (stopped, ()) = tokio::join!(self.stop_broker(), stop_filter_server);
         self.stop_name_server().await;
         stopped
     }

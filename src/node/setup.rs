@@ -12,11 +12,13 @@ use super::roles::Roles;
 use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// `cluster init` succeeds even if the set could not take the catalog, as on a full disk. Each run writes to the audit log.
+const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
     settings: &'s Settings<'s>,
-    /// `mqadmin cluster init` has run. A set that it has not admitted needs an operator.
-    has_run_init: bool,
+    /// When `mqadmin cluster init` has last succeeded.
+    last_init: Option<Instant>,
     failure: Option<Failure>,
     is_done: bool,
 }
@@ -31,7 +33,7 @@ impl<'s> Setup<'s> {
     pub(super) fn new(settings: &'s Settings<'s>) -> Self {
         Self {
             settings,
-            has_run_init: false,
+            last_init: None,
             failure: None,
             is_done: false,
         }
@@ -134,7 +136,11 @@ impl<'s> Setup<'s> {
             member.standing,
             Standing::NoCatalog | Standing::Lost | Standing::Outside
         );
-        if lacks_catalog && !self.has_run_init {
+        if lacks_catalog
+            && self
+                .last_init
+                .is_none_or(|then| then.elapsed() > REPEAT_INIT_AFTER)
+        {
             for warning in minimq_mqadmin::init_catalog(
                 &settings.place.name_server_list(),
                 settings.tls(),
@@ -142,9 +148,10 @@ impl<'s> Setup<'s> {
             )
             .await?
             {
-                tracing::warn!("{warning}");
+                // Each node tells by itself if its set stays outside.
+                tracing::info!("{warning}");
             }
-            self.has_run_init = true;
+            self.last_init = Some(Instant::now());
         }
         Ok(())
     }

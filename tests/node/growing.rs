@@ -61,6 +61,10 @@ fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
     machines.start_all(&[0], "--key cluster.key");
     machines.ok("topic create T --queues 1");
     assert_says(&machines.ok("sendMessage -t T -p alone"), &["SEND_OK"]);
+    assert_says(
+        &machines.ok("cluster health"),
+        &["it takes messages, but they are on one disk only"],
+    );
     machines.node(0).stop();
 
     machines

@@ -116,3 +116,39 @@ fn a_node_renews_its_certificate() {
     std::fs::write(&clock, "+0d").unwrap();
     machines.eventually("topic create T");
 }
+
+#[test]
+fn a_node_that_is_killed_before_it_has_its_first_user_gets_ready_at_the_next_start() {
+    let mut machines = Machines::new(3);
+    // The name servers form a group, and the set gets a master. But it cannot have enough members in sync for a catalog.
+    for machine in 0..3 {
+        machines.spawn(
+            machine,
+            &[0, 1, 2],
+            "--key cluster.key --set minInSyncReplicas=4",
+        );
+    }
+    machines
+        .node(0)
+        .line("3 of the 4 nodes that broker-a needs are in sync");
+    for machine in 0..3 {
+        machines.node(machine).kill();
+    }
+    machines.start_all(&[0, 1, 2], "--key cluster.key");
+    machines.ok("user list");
+}
+
+#[test]
+fn a_list_may_have_blanks_and_a_store_in_the_wrong_place_is_named() {
+    let machines = Machines::new(3);
+    std::fs::create_dir_all(machines.path("restored/commitlog")).unwrap();
+    let line = format!(
+        "node --peers {} --port {} --insecure --data restored",
+        machines.list(&[0, 1, 2]).replace(',', ", "),
+        machines.ports[2]
+    );
+    assert_says(
+        &finish(&mut machines.minimq(&line)).err,
+        &["move its content to restored/broker-a"],
+    );
+}

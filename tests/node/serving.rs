@@ -56,6 +56,9 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
             .status,
         0
     );
+    let in_other_group =
+        machines.run_bare(&format!("topic consume Orders -g other {as_shop} --tls"));
+    assert_eq!(in_other_group.status, 3, "{in_other_group:?}");
     machines.ok("topic create Salaries");
     assert_says(
         &machines

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use minimq_client::admin::Expression;
-use minimq_client::{Delivery, Filter, PullConsumer, StartFrom};
+use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, StartFrom};
 use minimq_common::internal::escape_line;
 use serde_json::json;
 
@@ -244,8 +244,20 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
+    // A consumer keeps trying when its group is refused, and would seem to have found nothing.
+    let mut errors = consumer
+        .status()
+        .problems
+        .into_iter()
+        .map(|problem| problem.error);
+    let refusal = errors
+        .find(|error| error.kind() == ErrorKind::PermissionDenied)
+        .filter(|_| output.written == 0);
     consumer.shutdown().await;
     copied?;
+    if let Some(refusal) = refusal {
+        return Err(refusal.into());
+    }
     Ok(output.finish()?.missing(failing))
 }
 

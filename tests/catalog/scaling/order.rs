@@ -34,6 +34,17 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
 
     cluster.kill("n2");
     cluster.wipe("n2");
+    // With another list it cannot rejoin, and so stays without the catalog.
+    let peers = ["n0", "n1", "n2"]
+        .map(|name| format!("{name}-{}", cluster.addr(name)))
+        .join(";");
+    cluster.set_keys(
+        "n2",
+        [format!(
+            "controllerDLegerPeers={peers};n3-{}",
+            minimq_testkit::ports::unused_address()
+        )],
+    );
     cluster.start("n2");
     let route = format!("topicRoute -t Orders -n {}", cluster.addr("n2"));
     cluster.wait_for_registration("a");
@@ -48,6 +59,7 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
     );
     cluster.stores("a", "Orders", 0, &[]);
 
+    cluster.set_keys("n2", [format!("controllerDLegerPeers={peers}")]);
     let name_servers = ["n0", "n1", "n2"];
     for name in name_servers {
         cluster.kill(name);

@@ -11,6 +11,7 @@ use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::{Command, name, version};
 use minimq_store::io::Space;
 
+use crate::config::WhenAlone;
 use crate::services::Broker;
 use crate::statistics::Rate;
 
@@ -64,6 +65,11 @@ impl Table {
         self.put("startAcceptSendRequestTimeStamp", opens);
         // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
+        if WhenAlone::of(&broker.config) == WhenAlone::Succeeds
+            && broker.config.get().store.min_in_sync_replicas == 1
+        {
+            self.put("needsNoSlave", true);
+        }
         for window in broker.sends.dedup.figures() {
             if window.is_loaded && window.held_s < window.wanted_s {
                 self.put(format!("{SHORT_WINDOW}{}", window.topic), window.held_s);

@@ -124,7 +124,8 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
         if told.place.id == 0 {
             let slaves = replication.map_or(others().count(), |info| info.ha_connection_info.len());
             let role = told.config.get("brokerRole");
-            let waits = role.is_some_and(|role| role == "SYNC_MASTER");
+            let needs_no_slave = told.figures.contains_key("needsNoSlave");
+            let waits = role.is_some_and(|role| role == "SYNC_MASTER") && !needs_no_slave;
             if let Some(trouble) = trouble {
                 found.push(finding(
                     if waits { Severity::Error } else { Severity::Warning },
@@ -140,6 +141,14 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
                     who,
                     "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE",
                     "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE",
+                ));
+            } else if slaves == 0 && needs_no_slave {
+                found.push(finding(
+                    Severity::Warning,
+                    "no slave",
+                    who,
+                    "no slave copies it: it takes messages, but they are on one disk only",
+                    "add machines to --peers, or start another broker with the same brokerName",
                 ));
             }
             continue;
