@@ -40,12 +40,16 @@ fn a_laptop_s_folder_grows_to_three_nodes_with_its_messages_offsets_timers_and_f
         on_laptop(&machines, line);
     }
     laptop.stop();
+    let log_file = |machine| machines.path(&format!("data-{machine}/broker-a/commitlog/{:020}", 0));
+    let [of_laptop, of_copy] = [0, 1].map(log_file);
+    let file_size = std::fs::metadata(of_laptop).unwrap().len();
 
     assert_says(
         &machines.refusal(0, &[1, 0, 2], "--key cluster.key"),
         &["has messages", "the first one in --peers"],
     );
     machines.start_all(&[0, 1, 2], "--key cluster.key");
+    assert_eq!(std::fs::metadata(of_copy).unwrap().len(), file_size);
     machines.lose(0);
     assert_eq!(
         machines.eventually("topic consume T -g G --each body --max 1 --idle 0"),

@@ -26,7 +26,10 @@ fn set_of_three() -> Setup {
 fn start(setup: Setup) -> TestCluster {
     let cluster = setup.start_without_catalog();
     wait_for_all_members(&cluster);
-    cluster.ok("topic create T --queues 1");
+    // The master learns of its in-sync set with its next report.
+    WAIT.until("the topic", || {
+        cluster.run("topic create T --queues 1").status == 0
+    });
     cluster
 }
 
