@@ -535,15 +535,23 @@ mod tests {
 
     #[test]
     fn an_elected_broker_waits_for_the_lease_that_it_was_given() {
-        let mut machine = Machine::elected(0, 0, LEASE / 3, NOW);
-        machine.step(agreed(1, 1, 0), NOW).unwrap();
+        let mut machine = Machine::elected(0, 1, LEASE / 3, NOW);
+        machine.step(agreed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.deadline(), Some(NOW + LEASE / 3));
     }
 
     #[test]
-    fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
+    fn a_new_store_has_granted_no_lease_and_leads_at_once() {
         let mut machine = Machine::elected(0, 0, LEASE, NOW);
         machine.step(agreed(1, 1, 0), NOW).unwrap();
+        machine.step(Event::Tick, NOW).unwrap();
+        assert_eq!(machine.phase(), Phase::Leading);
+    }
+
+    #[test]
+    fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
+        let mut machine = Machine::elected(0, 1, LEASE, NOW);
+        machine.step(agreed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.step(Event::Tick, NOW + LEASE / 2), Ok(vec![]));
         machine.step(Event::Tick, NOW + LEASE).unwrap();
         assert_eq!(machine.phase(), Phase::Leading);
@@ -552,8 +560,8 @@ mod tests {
             id: 1,
             master: places(),
         };
-        assert!(machine.step(replaced(1), NOW).is_err());
-        let actions = machine.step(replaced(2), NOW).unwrap();
+        assert!(machine.step(replaced(2), NOW).is_err());
+        let actions = machine.step(replaced(3), NOW).unwrap();
         assert_eq!(
             actions[1..],
             [
@@ -565,7 +573,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            machine.step(agreed(1, 2, 0), NOW),
+            machine.step(agreed(2, 3, 0), NOW),
             Ok(vec![]),
             "a late answer"
         );

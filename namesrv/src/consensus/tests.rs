@@ -250,7 +250,7 @@ fn damage_that_no_power_cut_explains_is_refused() {
         disk.put(&path("log"), damaged);
         let error = open(&disk).unwrap_err().to_string();
         assert!(
-            error.contains("/n0/log is damaged") && error.contains("id that no other had"),
+            error.contains("/n0/log is damaged") && error.contains("Move the file away"),
             "{error}"
         );
     }
