@@ -329,9 +329,19 @@ impl World {
         }
     }
 
+    /// Then the longest log is elected, even that of a broker which was not in sync.
+    fn all_in_sync_lost_messages_before(&self, epoch: i64) -> bool {
+        let before = self.history.iter().rfind(|set| set.epoch < epoch);
+        before.is_some_and(|set| {
+            let has_lost = |id: &i64| self.brokers[*id as usize].disk.lost;
+            !set.in_sync.is_empty() && set.in_sync.iter().all(has_lost)
+        })
+    }
+
     fn begin_as_master(&mut self, id: usize) {
         let now = self.now(id);
         let now_ms = self.time_ms();
+        let all_lost = self.all_in_sync_lost_messages_before(self.brokers[id].epoch());
         let broker = &mut self.brokers[id];
         broker.journal.lead(now_ms).unwrap();
         broker.disk.log.0.borrow_mut().limit = usize::MAX;
@@ -339,8 +349,8 @@ impl World {
         broker.in_sync.begin(&now);
         broker.in_sync.resume(now.end, &now);
         let kept = common(&self.acknowledged, &broker.disk.log.0.borrow().entries);
-        if std::mem::take(&mut broker.disk.lost) {
-            // All others in sync lacked messages too.
+        // A broker that lacks messages is elected only if all others in sync lack some too.
+        if std::mem::take(&mut broker.disk.lost) || all_lost {
             self.acknowledged.truncate(kept);
             self.clients.forget_promises();
         }
