@@ -23,6 +23,8 @@ pub struct Registration {
     pub(crate) news: Mutex<News>,
     /// Number of the last change that the name servers know.
     pub(crate) told: watch::Sender<u64>,
+    /// Changes wait for `told` in turn, so that they are answered in their order. A `watch` wakes its tasks in a random one.
+    turn: tokio::sync::Mutex<()>,
     /// For each name server, why it did not take the last registration; `None` if it did.
     refusals: Mutex<HashMap<String, Option<String>>>,
 }
@@ -91,6 +93,7 @@ impl Registration {
     /// Returns when the name servers that answer know all changes so far.
     pub(crate) async fn all_told(&self) {
         let wanted = self.changes();
+        let _turn = self.turn.lock().await;
         // `self` owns the sender, so this cannot fail.
         let _ = self.told.subscribe().wait_for(|told| *told >= wanted).await;
     }

@@ -36,6 +36,8 @@ pub(crate) struct NewSets {
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
     /// The number of the last registration that a round has covered. `None`: the task does not run.
     pub(crate) covered: watch::Sender<Option<u64>>,
+    /// Changes wait for `covered` in turn, so that they are answered in their order.
+    turn: tokio::sync::Mutex<()>,
     pub(crate) known: Mutex<KnownReaders>,
     /// Why the last round has left topics in doubt.
     pub(crate) failure: Mutex<Option<String>>,
@@ -56,8 +58,11 @@ impl NewSets {
 
     /// Waits a short time for the round that covers a registration. So a group that starts after a topic's creation counts as new.
     pub(crate) async fn soon_covered(&self, registration: u64) {
-        let mut covered = self.covered.subscribe();
-        let round = covered.wait_for(|covered| covered.is_none_or(|last| last >= registration));
+        let is_covered = |covered: &Option<u64>| covered.is_none_or(|last| last >= registration);
+        let round = async {
+            let _turn = self.turn.lock().await;
+            let _ = self.covered.subscribe().wait_for(is_covered).await;
+        };
         let _ = tokio::time::timeout(PATIENCE, round).await;
     }
 }
