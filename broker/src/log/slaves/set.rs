@@ -242,7 +242,11 @@ impl Set {
 
     /// Consumers see the log up to here; `None`: all of it.
     pub(crate) fn limit(&self) -> Option<i64> {
-        self.limit
+        match (self.role, &self.store) {
+            // A master that has stepped down may still write to a slave, and must not confirm the rest of its log.
+            (None, Some(store)) => Some(store.log().dispatch_limit().get()),
+            _ => self.limit,
+        }
     }
 
     pub(crate) fn has(&self, member: Member) -> bool {
