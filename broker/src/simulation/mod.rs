@@ -151,6 +151,8 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
 #[ignore = "a soak; .ci/run runs it"]
 fn seeds_with_rare_crossings_pass() {
     let of_brokers = [
+        1056,
+        1396,
         1537,
         3382,
         3477,

@@ -179,7 +179,7 @@ impl GroupWorker {
                     Job::Settle(settling) => settlements.push(settling),
                     Job::CheckRights => self.check_rights(),
                     Job::PassedOn(first) => self.answers.passed_on(first),
-                    Job::Withheld(answer) => self.take_back_at_once(&answer),
+                    Job::Withheld(answer) => self.take_back_withheld(&answer),
                     Job::Leave(consumer) => {
                         // What it has said about its messages before it left still counts.
                         self.settle(std::mem::take(&mut settlements));
