@@ -226,7 +226,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             return remedy(cause);
         }
         Error::NameServers { .. } | Error::NoNameServer => {
-            "give the name server's address with -n host:port or NAMESRV_ADDR, and see that mqnamesrv runs"
+            "give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876), and see that mqnamesrv runs, or the node"
         }
         Error::TopicNotFound { .. } => {
             "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
@@ -266,7 +266,7 @@ fn advice(error: &Error) -> Option<&'static str> {
         },
         Error::Refused { code, .. } => match *code {
             response::REQUEST_CODE_NOT_SUPPORTED => {
-                "the server does not know this request: it is of another kind or an older version"
+                "the server does not know this request: it is of another kind or an older version. -n takes the port of a name server, usually 9876, and -b that of a broker, usually 10911"
             }
             response::CONSUMER_NOT_ONLINE => {
                 "`mqadmin consumerProgress` lists the groups and how many members are connected"
@@ -288,7 +288,7 @@ fn advice(error: &Error) -> Option<&'static str> {
 fn remedy(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {
-            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE"
+            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server usually has 9876"
         }
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"

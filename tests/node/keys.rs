@@ -68,3 +68,9 @@ fn a_new_key_replaces_a_lost_one_and_the_users_stay() {
         3
     );
 }
+
+#[test]
+fn the_administrator_changes_its_own_password_without_a_warning() {
+    let run = Machines::one().run("user alter admin -p the-second-password");
+    assert_eq!((run.status, run.err.as_str()), (0, ""));
+}

@@ -49,6 +49,13 @@ impl Machines {
         machines
     }
 
+    /// One ready node.
+    fn one() -> Self {
+        let mut machines = Self::new(1);
+        machines.start_all(&[0], "--key cluster.key");
+        machines
+    }
+
     /// Three ready nodes with the topic `T`.
     fn three() -> Self {
         let mut machines = Self::new(3);

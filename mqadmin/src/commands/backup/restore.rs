@@ -116,7 +116,9 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     );
     Ok(Report::new(json)
         .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.first) as u64)))
-        .line(format!("Start a broker with brokerName={broker} and storePathRootDir={root}. Its first start reads the whole log."))
+        .line(format!("For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The others start empty."))
+        .line(format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."))
+        .line("The first start reads the whole log.")
         .line(about_users)
         .with_warnings(stale))
 }
@@ -124,7 +126,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
 async fn describe_users(place: &Files, manifest: &Manifest, restored: Option<&Users>) -> String {
     if let Some(users) = restored {
         return format!(
-            "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If the broker has an authConfigPath, move the file there.",
+            "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If you run mqbroker with an authConfigPath, move the file there.",
             text::time(users.time)
         );
     }

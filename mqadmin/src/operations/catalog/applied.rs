@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_client::Error;
+use minimq_client::{Error, ErrorKind};
 use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
 use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::time::{Instant, sleep};
@@ -59,8 +59,15 @@ pub(crate) async fn confirm(cx: &Context, catalog: &CatalogView, subject: Subjec
     let wanted = match cx.admin.catalog_standing(&catalog.proposer).await {
         Ok(report) if !cx.dry_run => revision(&report),
         answer => {
-            if let Err(error) = answer {
-                cx.reach.warn(format!("the change is made, but the other sets could not be checked, which `mqadmin cluster status` does: {error}"));
+            match answer {
+                Ok(_) => {}
+                // The proposer has just accepted this account, so the refusal shows that it has the change.
+                Err(error) if error.kind() == ErrorKind::Unauthenticated => {
+                    if catalog.sets.len() > 1 {
+                        cx.reach.warn("your own account has changed, so the other sets could not be checked: run `mqadmin cluster status` with valid credentials".to_owned());
+                    }
+                }
+                Err(error) => cx.reach.warn(format!("the change is made, but the other sets could not be checked, which `mqadmin cluster status` does: {error}")),
             }
             applied.brokers.push(catalog.proposer.clone());
             return applied;
