@@ -51,4 +51,6 @@ pub use commands::cluster_file::apply_file;
 #[doc(hidden)]
 pub use console::Console;
 #[doc(hidden)]
+pub use queries::diagnosis::MAX_CLOCK_SKEW_S;
+#[doc(hidden)]
 pub use run::run;

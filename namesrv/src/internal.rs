@@ -7,8 +7,10 @@ use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
 
 pub use crate::catalog::LocalCatalogs;
+pub use crate::consensus::peers::MAX_PEERS;
 pub use crate::consensus::{Ending, Greeting, GreetingError, greet};
 use crate::server::Embedding;
+pub use crate::server::InNode;
 use crate::{NameServer, NamesrvConfig, Running, StartError};
 
 /// As [`NameServer::start`], but elections count a broker as lost when it has been silent for this long.
@@ -30,20 +32,20 @@ pub fn start_with_silence(
 }
 
 /// As [`NameServer::start`]. With `users`, the name server checks access by the users of a broker on this machine, and
-/// its own account counts as an admin. With `set_size`, a new set gets its master as soon as so many members have reported.
+/// its own account counts as an admin.
 ///
 /// # Errors
 /// [`StartError`].
 pub fn start_with_users(
     config: Arc<Config<NamesrvConfig>>,
     users: Option<UserSettings>,
-    set_size: Option<usize>,
+    node: Option<InNode>,
 ) -> Result<Running, StartError> {
     NameServer::start_embedded(
         config,
         Embedding {
             users,
-            set_size,
+            node,
             ..Embedding::default()
         },
     )

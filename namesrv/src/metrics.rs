@@ -9,16 +9,9 @@ use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use crate::catalog::CommandLog;
 use crate::handler::State;
 
-impl Monitored for State {
-    fn ready(&self) -> Result<(), String> {
-        Trouble::readiness(self.trouble())
-    }
-
-    fn trouble(&self) -> Option<Trouble> {
-        Trouble::worst_of(&self.problems())
-    }
-
-    fn problems(&self) -> ProblemList {
+impl State {
+    /// Without those of its node, which tools get from the broker.
+    pub(crate) fn own_problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         let stopping = self
             .stopping
@@ -56,6 +49,25 @@ impl Monitored for State {
             self.access.as_deref(),
             &keys.client_tls(),
         ));
+        problems
+    }
+}
+
+impl Monitored for State {
+    fn ready(&self) -> Result<(), String> {
+        Trouble::readiness(self.trouble())
+    }
+
+    fn trouble(&self) -> Option<Trouble> {
+        Trouble::worst_of(&self.problems())
+    }
+
+    fn problems(&self) -> ProblemList {
+        let mut problems = self.own_problems();
+        // While the node's broker starts or stops, a probe finds only this port.
+        if let Some(of_node) = &self.node_problems {
+            problems.extend(of_node.borrow().problems.clone());
+        }
         problems
     }
 

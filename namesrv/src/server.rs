@@ -13,9 +13,10 @@ use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
+use minimq_protocol::internal::health::ProblemList;
 use minimq_remoting::{Server, ServerConfig, ServerHandle};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
@@ -71,8 +72,16 @@ pub(crate) struct Embedding {
     pub(crate) on_update: OnUpdate,
     pub(crate) silence_ms: i64,
     pub(crate) users: Option<UserSettings>,
-    /// See [`Brokers::with_set_size`].
-    pub(crate) set_size: Option<usize>,
+    pub(crate) node: Option<InNode>,
+}
+
+/// What a name server knows of the `minimq node` in which it runs.
+#[derive(Debug, Clone)]
+pub struct InNode {
+    /// A new set gets its master as soon as so many members have reported.
+    pub set_size: usize,
+    /// What keeps the node from being ready.
+    pub problems: watch::Receiver<ProblemList>,
 }
 
 impl Default for Embedding {
@@ -81,7 +90,7 @@ impl Default for Embedding {
             on_update: Box::new(|_, _| ()),
             silence_ms: consensus::SILENCE_MS,
             users: None,
-            set_size: None,
+            node: None,
         }
     }
 }
@@ -121,8 +130,9 @@ impl NameServer {
             on_update,
             silence_ms,
             users,
-            set_size,
+            node,
         } = embedding;
+        let set_size = node.as_ref().map(|node| node.set_size);
         let keys = config.to_arc();
         let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(keys.kv_config_path.clone(), most)?;
@@ -160,6 +170,7 @@ impl NameServer {
             kv,
             access,
             has_broker_users,
+            node_problems: node.map(|node| node.problems),
             consensus,
             proxies: Mutex::default(),
             master_addresses: Default::default(),
@@ -255,6 +266,18 @@ impl Running {
                 .formation_problem()
                 .unwrap_or_else(|| general.to_owned()),
         )
+    }
+
+    /// Whether clients find the master of this set here, and its queues of this topic. A set that drains need not offer the topic.
+    #[doc(hidden)]
+    pub fn routes_to(&self, cluster: &str, set: &str, topic: Option<&str>) -> bool {
+        let view = &self.state.view;
+        let has_queues = |topic| {
+            view.route(topic)
+                .is_some_and(|route| route.queue_of(set).is_some())
+        };
+        view.has_master(set)
+            && (topic.is_none_or(has_queues) || self.state.catalogs().is_inactive(cluster, set))
     }
 
     /// Whether this name server knows of a catalog for the cluster.

@@ -262,8 +262,7 @@ class ShippedFiles:
     def back_up(self, name: str, host: Host, backup: list[str], env: Env) -> None:
         container = Container(self.engine, name, host, name, env)
         account = ["--credentials", "/etc/minimq/backup.yml", "--tls-ca", "/etc/minimq/cluster.ca.pem", "-n", "127.0.0.1:9876"]
-        produce = self.words(["mqadmin", "topic", "produce", "Orders", "hello", *account], name)
-        until(f"the name server of {name} has a route to the master", partial(container.run, *produce))
+        container.run(*self.words(["mqadmin", "topic", "produce", "Orders", "hello", *account], name))
         container.run(*self.words(backup, name))
         assert list((self.engine.folder / "volumes" / name).glob("*/manifest"))
 

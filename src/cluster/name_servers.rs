@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::{Config, Sources};
-use minimq_namesrv::internal::start_with_users;
+use minimq_namesrv::internal::{InNode, start_with_users};
 use minimq_namesrv::{Running, StartError};
 use minimq_remoting::address::reserve;
 
@@ -22,8 +22,7 @@ pub(crate) struct Setup {
     /// For a catalog, even a lone name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
-    /// How many members each broker set has, if its first election need not wait for more.
-    pub(crate) set_size: Option<usize>,
+    pub(crate) node: Option<InNode>,
 }
 
 /// The addresses at which name servers reach each other, and which of them is this one's.
@@ -141,6 +140,6 @@ pub(crate) fn start_member(
     Ok(start_with_users(
         Arc::new(Config::load(&sources)?),
         setup.users.clone(),
-        setup.set_size,
+        setup.node.clone(),
     )?)
 }

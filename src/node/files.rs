@@ -19,7 +19,8 @@ pub(super) enum Readers {
     All,
 }
 
-/// Replaces a file in one step, and leaves no backup that would keep an old secret or undo the change.
+/// Replaces a file in one step. `minimq_common::atomic_file` would keep an old secret in its backup, and give a new secret the
+/// readers of the old file.
 pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), WriteError> {
     let write = || {
         let mut name = path.as_os_str().to_owned();

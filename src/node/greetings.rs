@@ -7,15 +7,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use minimq_common::clock::Clock;
 use minimq_common::ready;
+use minimq_mqadmin::MAX_CLOCK_SKEW_S;
 use minimq_namesrv::internal::{GreetingError, greet};
 use minimq_remoting::{CallError, Client, ClientConfig, RequestSigner, SendError};
+use rustls::CertificateError;
+use tokio::net::TcpStream;
 
 use super::peers::Peer;
 use super::settings::Settings;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// `mqadmin cluster health` allows the same.
-const MAX_CLOCK_SKEW_S: i64 = 5;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is wrong between this node and another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ pub(super) struct Greetings<'s> {
 impl<'s> Greetings<'s> {
     pub(super) fn new(settings: &'s Settings<'s>) -> Result<Self, String> {
         let config = ClientConfig {
-            connect_timeout: Duration::from_secs(1),
+            connect_timeout: CONNECT_TIMEOUT,
             signer: settings
                 .account()
                 .map(|account| Arc::new(account) as Arc<dyn RequestSigner>),
@@ -81,12 +83,11 @@ impl<'s> Greetings<'s> {
 
     async fn ask(&self, slot: usize, peer: &Peer) -> Result<(), Discord> {
         let asked_ms = Clock::system().now_ms();
-        let greeting = greet(&self.client, &peer.address(), slot as u64)
-            .await
-            .map_err(|error| match error {
-                GreetingError::Refused(remark) => Discord::Refuses(remark),
-                GreetingError::Call(error) => self.cause_of(&error),
-            })?;
+        let greeting = match greet(&self.client, &peer.address(), slot as u64).await {
+            Ok(greeting) => greeting,
+            Err(GreetingError::Refused(remark)) => return Err(Discord::Refuses(remark)),
+            Err(GreetingError::Call(error)) => return Err(self.cause_of(&error).await),
+        };
         if self
             .settings
             .place
@@ -106,21 +107,40 @@ impl<'s> Greetings<'s> {
         }
     }
 
-    /// Only the text of a failed connection tells what TLS has refused.
-    fn cause_of(&self, error: &CallError) -> Discord {
+    async fn cause_of(&self, error: &CallError) -> Discord {
+        use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
         match error {
-            CallError::Connect { reason, .. } | CallError::BackingOff { reason, .. }
-                if reason.contains("certificate") =>
+            CallError::Connect { addr, .. } | CallError::BackingOff { addr, .. }
+                if self.settings.key.is_some() =>
             {
-                match reason.contains("expired") || reason.contains("not valid yet") {
-                    true => Discord::CertificateOutOfDate,
-                    false => Discord::OtherKey,
+                match self.certificate_error(addr).await {
+                    Some(
+                        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
+                    ) => Discord::CertificateOutOfDate,
+                    Some(_) => Discord::OtherKey,
+                    None => Discord::Silent,
                 }
             }
             CallError::Send(SendError::Closed { .. }) if self.settings.key.is_none() => {
                 Discord::HasKey
             }
             _ => Discord::Silent,
+        }
+    }
+
+    /// Repeats the handshake, because a [`CallError`] keeps only the text of its cause.
+    async fn certificate_error(&self, addr: &str) -> Option<CertificateError> {
+        let handshake = async {
+            self.client
+                .secure(addr, TcpStream::connect(addr).await?)
+                .await
+        };
+        let outcome = tokio::time::timeout(CONNECT_TIMEOUT, handshake)
+            .await
+            .ok()?;
+        match outcome.err()?.downcast::<rustls::Error>() {
+            Ok(rustls::Error::InvalidCertificate(error)) => Some(error),
+            _ => None,
         }
     }
 

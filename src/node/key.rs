@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
+use minimq_protocol::hex;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -121,11 +122,7 @@ fn random_hex<const BYTES: usize>() -> Result<String, rcgen::Error> {
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| rcgen::Error::RingUnspecified)?;
-    Ok(hex(&bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Ok(hex::encode(&bytes).to_ascii_lowercase())
 }
 
 fn required(file: &PropertiesFile, name: &str) -> Result<String, String> {
@@ -245,7 +242,7 @@ impl ClusterKey {
 /// A key that was cut short or edited would show only as refusals between nodes.
 fn checksum(lines: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, lines.as_bytes());
-    hex(&digest.as_ref()[..8])
+    hex::encode(&digest.as_ref()[..8]).to_ascii_lowercase()
 }
 
 /// The file beside a key that clients get in order to trust the cluster.

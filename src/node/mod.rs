@@ -99,7 +99,7 @@ async fn serve(options: &Options) -> Result<(), String> {
 
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let greetings = Greetings::new(&settings)?;
-    let mut roles = Roles::start(&settings).await?;
+    let mut roles = Roles::start(&settings, config).await?;
     welcome::announce_start(&settings);
     let mut progress = Progress::new(&settings, begun);
     let served = tokio::select! {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::ready;
+use minimq_namesrv::internal::MAX_PEERS;
 use minimq_remoting::address::reserve;
 
 use super::options::Options;
@@ -14,8 +15,6 @@ use crate::Ports;
 /// The ports of the other roles follow the name server's.
 pub(super) const HIGHEST_PORT: u16 = u16::MAX - 19;
 const USUAL_PORT: u16 = 9876;
-/// The name servers take no more.
-const MAX_PEERS: usize = 9;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 

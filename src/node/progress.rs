@@ -1,4 +1,4 @@
-//! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages, and is set up.
+//! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages and routes, and is set up.
 
 use std::time::{Duration, Instant};
 
@@ -7,6 +7,7 @@ use minimq_broker::internal::{Membership, health, membership};
 use minimq_common::ready;
 use minimq_mqadmin::Console;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
 use super::roles::Roles;
 use super::settings::Settings;
@@ -80,6 +81,14 @@ impl<'s> Progress<'s> {
                 self.setup.advance(roles, &member).await,
             );
         }
+        // Later, a route is missing during each failover, and the nodes that are left must keep their clients then.
+        if problems.is_ready() && !self.has_been_ready {
+            problems.add(
+                Impact::NotReady,
+                ProblemKind::Registration,
+                self.why_no_route(roles, broker),
+            );
+        }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
             // Causes come first. Health has the broker's own problems, such as a full disk, before those of the set-up.
@@ -121,6 +130,18 @@ impl<'s> Progress<'s> {
         };
         problems.add(Impact::NotReady, ProblemKind::Replication, not_in_sync);
         problems
+    }
+
+    /// A master registers with each name server on its own, which neither its election nor its slaves wait for.
+    fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
+        let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.place.set);
+        let keys = running.broker.config.get();
+        // The table is the master's, whose `autoCreateTopicEnable` may differ from this node's.
+        let template =
+            Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
+        (!name_server.routes_to(&keys.broker.broker_cluster_name, set, template)).then(|| {
+            format!("this node's name server has no route to {set} yet: if that lasts, check that the master reaches its port")
+        })
     }
 
     fn tell_wait(&mut self, reason: String) {

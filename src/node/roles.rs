@@ -1,9 +1,12 @@
 //! Starts, restarts and stops the roles of a node.
 
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{LocalBrokers, start_in_node};
+use minimq_common::config::Config;
 use minimq_namesrv::internal::Ending;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use tokio::sync::watch;
@@ -44,6 +47,12 @@ pub(super) fn check_ports(options: &Options, place: &Place) -> Result<(), String
     Ok(())
 }
 
+fn not_ready(reason: &str) -> ProblemList {
+    let mut problems = ProblemList::default();
+    problems.add(Impact::NotReady, ProblemKind::Server, Some(reason));
+    problems
+}
+
 /// A role that asks for a new start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Restart {
@@ -54,27 +63,33 @@ pub(super) enum Restart {
 /// The running roles. One is `None` if this node has none, or if its restart has failed.
 pub(super) struct Roles<'s> {
     settings: &'s Settings<'s>,
+    /// The broker's keys at the node's start, from which those of the other roles follow.
+    keys: Arc<BrokerConfig>,
     pub(super) name_server: Option<minimq_namesrv::Running>,
     pub(super) broker: Option<minimq_broker::broker::Running>,
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
-    /// What keeps the node from being ready. The broker's health includes it, so that one probe answers for the whole node.
+    /// What keeps the node from being ready. The probes of broker and name server include it.
     pub(super) problems: watch::Sender<ProblemList>,
 }
 
 impl<'s> Roles<'s> {
-    pub(super) async fn start(settings: &'s Settings<'s>) -> Result<Self, String> {
+    pub(super) async fn start(
+        settings: &'s Settings<'s>,
+        config: Config<BrokerConfig>,
+    ) -> Result<Self, String> {
         let mut roles = Self {
             settings,
+            keys: config.to_arc(),
             name_server: None,
             broker: None,
             filter_server: None,
             proxy: None,
             local_brokers: LocalBrokers::default(),
-            problems: watch::Sender::default(),
+            problems: watch::Sender::new(not_ready("the node is starting")),
         };
-        match roles.start_all().await {
+        match roles.start_all(config).await {
             Ok(()) => Ok(roles),
             Err(error) => {
                 let _ = roles.stop().await;
@@ -83,11 +98,11 @@ impl<'s> Roles<'s> {
         }
     }
 
-    async fn start_all(&mut self) -> Result<(), String> {
+    async fn start_all(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
         let settings = self.settings;
-        let (place, keys) = (&settings.place, settings.broker()?.to_arc());
+        let (place, keys) = (&settings.place, self.keys.clone());
         if place.is_in_first_set() {
-            self.name_server = Some(settings.start_name_server(&keys)?);
+            self.start_name_server()?;
         }
         if settings.options.has_proxy() {
             self.proxy = Some(proxy::start(
@@ -96,7 +111,7 @@ impl<'s> Roles<'s> {
                 false,
             )?);
         }
-        self.start_broker().await?;
+        self.start_broker(config).await?;
         if settings.options.filter_servers > 0 {
             let ports = place.own().ports();
             let listen = (
@@ -115,17 +130,15 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    async fn start_broker(&mut self) -> Result<(), String> {
-        let mut starting = ProblemList::default();
-        starting.add(
-            Impact::NotReady,
-            ProblemKind::Server,
-            Some("the node is starting"),
-        );
-        self.problems.send_replace(starting);
+    fn start_name_server(&mut self) -> Result<(), String> {
+        let problems = self.problems.subscribe();
+        self.name_server = Some(self.settings.start_name_server(&self.keys, problems)?);
+        Ok(())
+    }
+
+    async fn start_broker(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
         let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
-        let started =
-            start_in_node(self.settings.broker()?, self.problems.subscribe(), proxy).await;
+        let started = start_in_node(config, self.problems.subscribe(), proxy).await;
         let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
         self.local_brokers.add(&running);
         self.broker = Some(running);
@@ -175,15 +188,14 @@ impl<'s> Roles<'s> {
         match role {
             Restart::NameServer => {
                 self.stop_name_server().await;
-                self.name_server = Some(
-                    self.settings
-                        .start_name_server(&self.settings.broker()?.to_arc())?,
-                );
-                Ok(())
+                self.start_name_server()
             }
             Restart::Broker => {
+                self.problems
+                    .send_replace(not_ready("the node restarts its broker"));
                 self.stop_broker().await?;
-                self.start_broker().await
+                // `mqadmin updateBrokerConfig` may have stored keys since the last start.
+                self.start_broker(self.settings.broker()?).await
             }
         }
     }
@@ -206,13 +218,8 @@ impl<'s> Roles<'s> {
 
     /// A master hands over before it stops. That needs its name server's vote, and its filter server serves until then.
     pub(super) async fn stop(mut self) -> Result<(), String> {
-        let mut stopping = ProblemList::default();
-        stopping.add(
-            Impact::NotReady,
-            ProblemKind::Server,
-            Some("the node is stopping"),
-        );
-        self.problems.send_replace(stopping);
+        self.problems
+            .send_replace(not_ready("the node is stopping"));
         if let Some(proxy) = self.proxy.take() {
             proxy.drain_and_stop().await;
         }

@@ -6,7 +6,10 @@ use minimq_broker::BrokerConfig;
 use minimq_client::{ClientTls, Credentials};
 use minimq_common::config::{Config, Section, Sources};
 use minimq_common::properties_file::PropertiesFile;
+use minimq_namesrv::internal::InNode;
+use minimq_protocol::internal::health::ProblemList;
 use minimq_remoting::address::own_ip;
+use tokio::sync::watch;
 
 use super::folder::NodeFolder;
 use super::key::ClusterKey;
@@ -204,6 +207,7 @@ impl Settings<'_> {
     pub(super) fn start_name_server(
         &self,
         broker: &BrokerConfig,
+        problems: watch::Receiver<ProblemList>,
     ) -> Result<minimq_namesrv::Running, String> {
         let place = &self.place;
         let mut settings = self.shared_with(broker);
@@ -213,7 +217,10 @@ impl Settings<'_> {
             settings,
             keeps_catalog: true,
             users: security::users_of(broker),
-            set_size: Some(place.peers.len()),
+            node: Some(InNode {
+                set_size: place.peers.len(),
+                problems,
+            }),
         };
         let group = Group {
             peers: place.peers.iter().map(Peer::address).collect(),

@@ -1,5 +1,9 @@
 //! Lost disks.
 
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::ReportMemberRequest;
+use minimq_remoting::ClientConfig;
+
 use super::*;
 
 #[test]
@@ -23,6 +27,7 @@ fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password
         machines.lose(machine);
         // The next loss follows at once, so "ready" must mean that it votes and has all messages.
         machines.start_again(machine);
+        assert!(!machines.node(machine).log().contains("own brokerId"));
         for line in [
             format!("getBrokerConfig -b {}", machines.broker(machine)),
             format!(
@@ -71,4 +76,34 @@ fn two_empty_disks_found_no_second_cluster() {
     machines.start_all(&[2, 0, 1], "--key cluster.key");
     machines.assert_has("T", &["kept"]);
     machines.ok("cluster status");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_store_at_the_same_address_is_a_mistake_only_if_the_old_one_reports_again() {
+    let mut machines = Machines::new(2);
+    machines.start_all(&[0], "--insecure");
+    let client = minimq_remoting::Client::new(ClientConfig::default()).unwrap();
+    let (own, other) = (machines.broker(1), machines.address(1));
+    for (store_id, broker_addr, code) in [
+        ("old", &own, response::SUCCESS),
+        ("elsewhere", &other, response::SYSTEM_ERROR),
+        ("new", &own, response::SUCCESS),
+        ("new", &own, response::SUCCESS),
+        ("old", &own, response::SUCCESS),
+        ("new", &own, response::SYSTEM_ERROR),
+    ] {
+        let report = ReportMemberRequest {
+            broker_name: "broker-b",
+            store_id,
+            broker_addr,
+            ha_server_addr: broker_addr,
+            ..ReportMemberRequest::default()
+        };
+        let report = minimq_protocol::Command::request_with(request::REPORT_MEMBER, &report);
+        let answer = client
+            .call(&machines.address(0), report, WAIT.0)
+            .await
+            .unwrap();
+        assert_eq!(answer.code, code, "{store_id}: {answer:?}");
+    }
 }

@@ -1,6 +1,7 @@
 //! What three new nodes give, without any setting.
 
 use minimq_client::{ClientTls, Filter, Message, Outcome};
+use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_testkit::Signal;
 
 use super::*;
@@ -273,4 +274,47 @@ fn only_the_proxy_shows_the_certificate_of_the_operator() {
     };
     handshake(machines.ports[0] + 4).unwrap();
     handshake(machines.ports[0] + 10).unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_ready_only_when_its_name_server_has_the_route_for_new_topics() {
+    let mut machines = Machines::new(1);
+    // A wrong file holds the node at its last step.
+    std::fs::write(machines.path("cluster.yml"), "wrong: {}\n").unwrap();
+    let options =
+        "--insecure --apply cluster.yml --filter-servers 0 --set registerNameServerPeriod=10000";
+    machines
+        .spawn(0, &[0], options)
+        .line("not ready: --apply fails");
+    let address = machines.address(0);
+    let client = Client::builder().name_servers(address.clone()).build();
+    let admin = client.await.unwrap().admin();
+    // As if the registration were late. The next one brings the route back.
+    admin
+        .delete_topic_at_name_server(&address, AUTO_CREATE_TOPIC, None)
+        .await
+        .unwrap();
+    std::fs::write(machines.path("cluster.yml"), "groups:\n  billing: {}\n").unwrap();
+    machines.node(0).line(READY);
+    let run = machines.run_bare("topic produce New hello");
+    assert_eq!(run.status, 0, "{run:?}");
+}
+
+#[test]
+fn nodes_get_ready_while_their_master_creates_no_topics() {
+    let mut machines = Machines::new(3);
+    machines.start_all(&[0, 1, 2], "--insecure --set autoCreateTopicEnable=false");
+    machines.node(2).stop();
+    machines.spawn(2, &[0, 1, 2], "--insecure").line(READY);
+}
+
+#[test]
+fn a_probe_that_finds_only_the_name_server_does_not_take_the_node_for_ready() {
+    let mut machines = Machines::new(3);
+    machines
+        .spawn(0, &[0, 1, 2], "--insecure")
+        .line("which does not answer");
+    let probe = finish(&mut machines.minimq(&format!("probe {}", machines.ports[0] + 5)));
+    assert_eq!(probe.status, 1, "{probe:?}");
+    assert_says(&probe.out, &["this node has no vote"]);
 }

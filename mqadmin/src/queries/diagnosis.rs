@@ -26,6 +26,8 @@ use crate::context::{Context, Place, places};
 use crate::failure::Failure;
 use crate::text;
 
+/// By how many seconds the clocks of a cluster may differ.
+pub const MAX_CLOCK_SKEW_S: i64 = 5;
 /// The kind of finding for a server that reports trouble itself.
 const UNWELL: &str = "cannot do its job";
 
@@ -103,7 +105,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(crate) const DEFAULT: Self = Self {
-        clock_apart_s: 5,
+        clock_apart_s: MAX_CLOCK_SKEW_S,
         stuck: Duration::from_secs(10),
     };
 }

@@ -31,5 +31,5 @@ pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
 }
 
 pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    minimq_protocol::hex::encode(bytes).to_ascii_lowercase()
 }

@@ -10,6 +10,11 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use super::state::{Catalog, Catalogs, Key};
 
 impl Catalogs {
+    pub(crate) fn is_inactive(&self, cluster: &str, set: &str) -> bool {
+        self.get(cluster)
+            .is_some_and(|catalog| catalog.state_of(set) != SetState::Active)
+    }
+
     /// A proxy keeps the queues of a set without a master, until it learns from this field that the set is out of use.
     pub(crate) fn announce_inactive_sets(&self, answer: Command) -> Command {
         let mut names = Vec::new();

@@ -23,6 +23,7 @@ use openraft::storage::Snapshot;
 use serde::Serialize;
 
 use super::Consensus;
+use super::heard::Refused;
 use super::network::{CONFIRMED_FIELD, Hello, step};
 use super::peers::ServerId;
 use super::renewal::Unfit;
@@ -140,7 +141,12 @@ impl Consensus {
         let agreed = set.members.get(&report.broker_id);
         let agreed = agreed.map(|member| member.store.as_str());
         let mut brokers = self.brokers.lock();
-        brokers.hear(&report, agreed, self.now_ms())?;
+        match brokers.hear(&report, agreed, self.now_ms()) {
+            Err(Refused::Twice { .. }) if brokers.note_successor(&report) => {
+                return Ok(done.with_header(&ReportMemberResponse::default()));
+            }
+            heard => heard?,
+        }
         if let Some(ms) = request.ext.get(ALLOWED_SILENCE_FIELD) {
             brokers.watch(&report, ms.parse()?, connection);
         }

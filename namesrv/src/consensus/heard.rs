@@ -49,6 +49,16 @@ pub(super) struct Broker {
     pub(super) member: Member,
     /// The in-sync set that a master wants, and the version of the one that it is to replace.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
+    rival: Option<Rival>,
+}
+
+/// Another store that reports with a broker's id and address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rival {
+    /// The broker has been silent since, as after the replacement of its disk.
+    Successor,
+    /// Both report.
+    Twin,
 }
 
 /// Why a broker's report is refused.
@@ -57,7 +67,7 @@ pub enum Refused {
     /// Two brokers cannot have one id.
     #[error(
         "the broker at {addr} is {set} with brokerId={id} too; give each broker of a set its own brokerId. If that is this \
-         broker's address, it had another store a moment ago: check storePathRootDir"
+         broker's address, both advertise it: check brokerIP1"
     )]
     Twice {
         /// Name of the set.
@@ -151,6 +161,7 @@ impl Brokers {
                 addr: other.member.addr.clone(),
             });
         }
+        let rival = same.and_then(|broker| broker.rival).and(Some(Rival::Twin));
         if before.is_none() && self.len() >= MAX_MEMBERS {
             self.forget_silent(now);
             if self.len() >= MAX_MEMBERS {
@@ -186,12 +197,21 @@ impl Brokers {
                 ha_addr: report.ha_server_addr.to_owned(),
             },
             proposal: report.version.zip(in_sync),
+            rival,
         };
         self.sets
             .entry(set.to_owned())
             .or_default()
             .insert(id, broker);
         Ok(())
+    }
+
+    /// Notes a report that was [`Refused::Twice`]. Returns whether its store only has to wait until the former one counts as lost.
+    pub(super) fn note_successor(&mut self, report: &ReportMemberRequest<'_>) -> bool {
+        let set = self.sets.get_mut(report.broker_name);
+        set.and_then(|brokers| brokers.get_mut(&report.broker_id))
+            .filter(|former| former.member.addr == report.broker_addr)
+            .is_some_and(|former| *former.rival.get_or_insert(Rival::Successor) == Rival::Successor)
     }
 
     fn len(&self) -> usize {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Maximum number of peers. More would only slow down consensus.
-const MAX_PEERS: usize = 9;
+pub const MAX_PEERS: usize = 9;
 
 /// Marks the id of a member that has replaced another. Its slot is in the lower 32 bits, and the bits between are random.
 const INCARNATION: u64 = 1 << 63;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Consensus;
-use crate::registry::{MASTER_ID, View};
+use crate::registry::View;
 
 const TICK: Duration = Duration::from_millis(250);
 
@@ -18,14 +18,9 @@ impl Consensus {
             // The log is not applied yet.
             return self.log.read(|content| content.last().is_none());
         }
-        let directory = view.directory();
-        let has_master = |name: &str| {
-            let broker = directory.brokers.get(name);
-            broker.is_some_and(|broker| broker.members().addrs.contains_key(&MASTER_ID))
-        };
         self.machine.read(|sets| {
             let mut led = sets.iter().filter(|(_, set)| set.master.is_some());
-            led.all(|(name, _)| has_master(name))
+            led.all(|(name, _)| view.has_master(name))
         })
     }
 

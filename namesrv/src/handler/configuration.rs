@@ -1,7 +1,6 @@
 //! Changes of settings at run time: 318, 319 (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 
 use minimq_common::config::{UpdateError, find_key};
-use minimq_common::monitoring::Monitored;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
@@ -13,6 +12,12 @@ use crate::config::{NamesrvConfig, is_forbidden};
 impl State {
     /// Changes all the given settings, or none if one is unknown, forbidden, without effect, or wrong.
     pub(super) fn update_config(&self, request: &Command, connection: &Connection) -> Answered {
+        if self.node_problems.is_some() {
+            return Err(Refusal::error(
+                "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For other values, run \
+                 mqnamesrv and mqbroker as separate programs",
+            ));
+        }
         let peer = connection.peer();
         let wanted = PropertiesFile::parse(&request.body)
             .map_err(|_| Refusal::error("string2Properties error"))?;
@@ -58,7 +63,7 @@ impl State {
 
     pub(super) fn show_config(&self, request: &Command) -> Command {
         let mut answer = done(request).with_body(self.config.export());
-        for (name, value) in self.problems().to_fields() {
+        for (name, value) in self.own_problems().to_fields() {
             answer.ext.push(name, &value);
         }
         answer

@@ -21,10 +21,11 @@ use dashmap::DashMap;
 use minimq_common::acl::AccessControl;
 use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::health::ProblemList;
 use minimq_protocol::{Command, HeaderError, NoHeader};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
 pub(crate) use access::{follow_administrators, settings as access_settings};
@@ -65,6 +66,8 @@ pub(crate) struct State {
     pub(crate) access: Option<Arc<AccessControl>>,
     /// Whether `access` includes the users of a broker in the same program.
     pub(crate) has_broker_users: bool,
+    /// What keeps its node from being ready; `None` outside of `minimq node`.
+    pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
     /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
@@ -235,7 +238,7 @@ impl State {
         Some(answer)
     }
 
-    fn catalogs(&self) -> catalog::Catalogs {
+    pub(crate) fn catalogs(&self) -> catalog::Catalogs {
         self.consensus
             .as_deref()
             .map(Consensus::applied_catalogs)

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use minimq_protocol::body::{ClusterInfo, TopicList};
 
+use super::MASTER_ID;
 use super::absent::AbsentSets;
 use super::broker::Broker;
 use super::route::{Route, TopicQueue};
@@ -59,6 +60,13 @@ impl View {
     /// The present brokers and clusters.
     pub fn directory(&self) -> Arc<Directory> {
         self.directory.load_full()
+    }
+
+    /// Whether a master of this set has registered.
+    pub(crate) fn has_master(&self, set: &str) -> bool {
+        let directory = self.directory();
+        let broker = directory.brokers.get(set);
+        broker.is_some_and(|broker| broker.members().addrs.contains_key(&MASTER_ID))
     }
 
     /// Answer 106.
