@@ -250,11 +250,16 @@ pub(super) async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
+    Ok(config_report(done, &places).missing(missing))
+}
+
+/// The keys of each server, from its address and its properties. A title names the role of a server that is among `places`.
+pub(super) fn config_report(configs: Vec<(&str, String)>, places: &[Place]) -> Report {
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
-    for (addr, text) in done {
+    for (addr, text) in configs {
         let table = pairs(&text);
         report = report
-            .line(format!("============{}============", title(addr, &places)))
+            .line(format!("============{}============", title(addr, places)))
             .lines(
                 table
                     .iter()
@@ -262,7 +267,7 @@ pub(super) async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
             );
         json.insert(addr.to_owned(), json!(table));
     }
-    Ok(report.with_json(json.into()).missing(missing))
+    report.with_json(json.into())
 }
 
 /// A title as in the stock tool. With `-c` it also tells the master of a slave.

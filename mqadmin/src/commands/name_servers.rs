@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::json;
 
+use super::brokers::config_report;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -100,19 +101,7 @@ async fn get_config(cx: &Context) -> Outcome {
     let (done, missing) = cx
         .each(&servers, |server| cx.admin.name_server_config(server))
         .await?;
-    let (mut json, mut report) = (serde_json::Map::new(), Report::default());
-    for (server, text) in done {
-        let table = pairs(&text);
-        report = report
-            .line(format!("============{server}============"))
-            .lines(
-                table
-                    .iter()
-                    .map(|(key, value)| format!("{key:<50}=  {value}")),
-            );
-        json.insert(server.to_owned(), json!(table));
-    }
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(config_report(done, &[]).missing(missing))
 }
 
 async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome {

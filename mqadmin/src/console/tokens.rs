@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use crate::failure::Failure;
+use crate::queries::shape::to_hex;
 
 /// Most confirmation pages that are open at once. Older ones expire.
 const MAX_TOKENS: usize = 256;
@@ -20,7 +21,7 @@ impl Tokens {
         std::fs::File::open("/dev/urandom")
             .and_then(|mut file| file.read_exact(&mut random))
             .map_err(|error| Failure::io("cannot read /dev/urandom", error))?;
-        let token: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let token = to_hex(&random);
         let mut tokens = self.0.borrow_mut();
         tokens.push_back(token.clone());
         if tokens.len() > MAX_TOKENS {

@@ -64,8 +64,7 @@ impl RemotePeers {
             broker,
             Command::request(request::GET_DEPLOYED_FILTERS),
             |answer| {
-                let filters = DeployedFilters::from_json(&answer.body)
-                    .map_err(|error| refused(&answer, error))?;
+                let filters = DeployedFilters::from_json(&answer.body).map_err(unusable)?;
                 let hidden = answer.ext.get(HIDDEN_ATTACHMENTS);
                 Ok(Attachments {
                     visible: filters
@@ -101,14 +100,22 @@ impl RemotePeers {
     ) -> Call<T> {
         self.call_any(target, request, |answer| match answer.code {
             response::SUCCESS => read(answer),
-            _ => Err(refused(&answer, answer.remark())),
+            _ => Err(refused(&answer)),
         })
     }
 }
 
-fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
+fn refused(answer: &Command) -> PeerError {
     PeerError::Refused {
         code: answer.code,
+        remark: answer.remark().to_owned(),
+    }
+}
+
+/// The peer has answered with success, but not with what was asked for.
+fn unusable(why: impl std::fmt::Display) -> PeerError {
+    PeerError::Refused {
+        code: response::SUCCESS,
         remark: why.to_string(),
     }
 }
@@ -134,9 +141,7 @@ impl Peers for RemotePeers {
         self.call(
             broker,
             Command::request(request::GET_CATALOG_STANDING),
-            |answer| {
-                StandingReport::from_json(&answer.body).map_err(|error| refused(&answer, error))
-            },
+            |answer| StandingReport::from_json(&answer.body).map_err(unusable),
         )
     }
 
@@ -219,9 +224,7 @@ impl Peers for RemotePeers {
             Command::request(request::GET_BROKER_CLUSTER_INFO),
             |answer| {
                 let info = ClusterInfo::from_json(&answer.body);
-                Ok(info
-                    .map_err(|error| refused(&answer, error))?
-                    .broker_addr_table)
+                Ok(info.map_err(unusable)?.broker_addr_table)
             },
         )
     }
@@ -230,10 +233,9 @@ impl Peers for RemotePeers {
         let names = minimq_protocol::json::encode(&vec![set.to_owned()], BrokerReplicasInfo::WIRE);
         let request = Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA).with_body(names);
         self.call(server, request, |answer| {
-            let sets = BrokerReplicasInfo::from_json(&answer.body)
-                .map_err(|error| refused(&answer, error))?;
+            let sets = BrokerReplicasInfo::from_json(&answer.body).map_err(unusable)?;
             let set = sets.replicas_info_table.into_values().next();
-            let set = set.ok_or_else(|| refused(&answer, "it does not know the set"))?;
+            let set = set.ok_or_else(|| unusable("it does not know the set"))?;
             let members = set
                 .in_sync_replicas
                 .into_iter()
@@ -249,8 +251,7 @@ impl Peers for RemotePeers {
         };
         let request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
         self.call(server, request, |answer| {
-            let route =
-                TopicRouteData::from_json(&answer.body).map_err(|error| refused(&answer, error))?;
+            let route = TopicRouteData::from_json(&answer.body).map_err(unusable)?;
             Ok(route
                 .queue_datas
                 .into_iter()
@@ -266,8 +267,7 @@ impl Peers for RemotePeers {
             request.ext.push(GREETING, "true");
         }
         self.call(broker, request, |answer| {
-            let offsets = ConsumerOffsetWrapper::from_json(&answer.body)
-                .map_err(|error| refused(&answer, error))?;
+            let offsets = ConsumerOffsetWrapper::from_json(&answer.body).map_err(unusable)?;
             let names = offsets
                 .offset_table
                 .keys()
@@ -292,7 +292,7 @@ impl Peers for RemotePeers {
         };
         let request = Command::request_with(request::GET_CONSUME_STATS, &header);
         self.call(broker, request, |answer| {
-            ConsumeStats::from_json(&answer.body).map_err(|error| refused(&answer, error))
+            ConsumeStats::from_json(&answer.body).map_err(unusable)
         })
     }
 
@@ -302,7 +302,7 @@ impl Peers for RemotePeers {
             &GetTopicStatsInfoRequest { topic },
         );
         self.call_any(broker, request, |answer| match answer.code {
-            response::SYSTEM_BUSY => Err(refused(&answer, answer.remark())),
+            response::SYSTEM_BUSY => Err(refused(&answer)),
             code => Ok(code == response::SUCCESS),
         })
     }
@@ -342,7 +342,7 @@ impl Peers for RemotePeers {
             Command::request_with(request::HAND_OVER, step),
             |answer| {
                 let header = answer.header::<HandOverResponse>();
-                Ok(header.map_err(|error| refused(&answer, error))?.log_end)
+                Ok(header.map_err(unusable)?.log_end)
             },
         )
     }
@@ -353,7 +353,7 @@ impl Peers for RemotePeers {
             Command::request(request::GET_BROKER_RUNTIME_INFO),
             |answer| {
                 let figures = KvTable::from_json(&answer.body);
-                Ok(figures.map_err(|error| refused(&answer, error))?.table)
+                Ok(figures.map_err(unusable)?.table)
             },
         )
     }
@@ -386,16 +386,12 @@ impl Peers for RemotePeers {
     }
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
-        let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
-        self.call(broker, request, |answer| {
-            let figures =
-                KvTable::from_json(&answer.body).map_err(|error| refused(&answer, error))?;
+        let figures = self.runtime_info(broker);
+        Box::pin(async move {
+            let figures = figures.await?;
             let offset = |key: &str| {
-                let offset = figures
-                    .table
-                    .get(key)
-                    .and_then(|text| text.parse::<i64>().ok());
-                offset.ok_or_else(|| refused(&answer, "its answer has no offsets of its log"))
+                let offset = figures.get(key).and_then(|text| text.parse::<i64>().ok());
+                offset.ok_or_else(|| unusable("its answer has no offsets of its log"))
             };
             // A log without any file begins at -1.
             Ok(offset("commitLogMinOffset")?.max(0)..offset("commitLogMaxOffset")?)

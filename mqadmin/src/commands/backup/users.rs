@@ -6,13 +6,14 @@ use bytes::Bytes;
 use minimq_common::acl::internal::USERS_FILE;
 use minimq_common::atomic_file::write_private_with_backup;
 use minimq_protocol::Command;
-use minimq_protocol::code::{request, response};
+use minimq_protocol::code::request;
 
 use super::encryption::Passphrase;
 use super::files::{ANY_LENGTH, Files};
 use super::manifest::Manifest;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
 
 pub(super) const FOLDER: &str = "users";
 /// Where a store has its users, unless `authConfigPath` is set.
@@ -57,11 +58,9 @@ impl Users {
                 time,
                 json: answer.body,
             }),
-            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
-                Err(Failure::Refused(format!(
-                    "{addr} cannot back up its users: upgrade it, or leave out --users and copy its {USERS_FILE}"
-                )))
-            }
+            Err(error) if is_foreign(&error) => Err(Failure::Refused(format!(
+                "{addr} cannot back up its users: upgrade it, or leave out --users and copy its {USERS_FILE}"
+            ))),
             Err(error) => Err(error.into()),
         }
     }

@@ -19,6 +19,7 @@ use crate::commands::wasm::{LocalFilter, read_module};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::settings::Settings;
+use crate::queries::shape::to_hex;
 
 const MAX_NAME_LEN: usize = 64;
 
@@ -139,11 +140,7 @@ impl Planner<'_> {
     fn deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
         let mut wanted = FilterVersion::default();
         name.clone_into(&mut wanted.name);
-        wanted.hash = digest(&SHA256, module)
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        wanted.hash = to_hex(digest(&SHA256, module).as_ref());
         wanted.version = self.number_of(name, &wanted.hash);
         if self.planned.contains(&wanted) {
             return wanted;

@@ -1,7 +1,6 @@
 //! Examines a cluster's catalog. What keeps a broker from following it is part of that broker's health.
 
 use minimq_client::internal::catalog_client;
-use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
@@ -10,6 +9,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use super::{Finding, Severity, finding};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
 use crate::queries::catalog::read_if_any;
 use crate::text;
 use crate::topology::CatalogView;
@@ -49,7 +49,7 @@ async fn too_old_sets(cx: &Context, catalog: &CatalogView, found: &mut Vec<Findi
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
-            && error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
+            && is_foreign(&error)
         {
             found.push(finding(
                 Severity::Error,
