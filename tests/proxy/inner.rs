@@ -1,14 +1,13 @@
 //! A proxy in the process of its brokers, and the health of one that reaches no broker.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use minimq::{ClusterBuilder, Ports, Role};
 use minimq_proxy::code::*;
 use minimq_proxy::internal::{self, Timings};
 use minimq_remoting::address::reserve;
-use minimq_testkit::{Keys, LocalBroker, Program, name_server, ports};
+use minimq_testkit::{Keys, LocalBroker, LocalCluster, Program, ports};
 use rustix::process::Signal;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
@@ -45,13 +44,13 @@ struct Container {
 }
 
 impl Container {
-    fn start(store: &Path, name_server: SocketAddr, keys: &[&str]) -> Self {
+    fn start(local: &LocalCluster, store: &str, keys: &[&str]) -> Self {
         let proxy = ports::free(5);
         let port = proxy + 3;
         let outside = closed(port);
-        let (own, metrics) = monitored(Keys::broker(store));
+        let (own, metrics) = monitored(Keys::broker(&local.folder().join(store)));
         let own = own
-            .set("namesrvAddr", name_server)
+            .set("namesrvAddr", &local.name_servers()[0])
             .set("brokerIP1", OUTSIDE)
             .set("listenPort", port)
             .set("grpcServerPort", proxy)
@@ -108,9 +107,8 @@ async fn a_cluster_serves_without_its_outside_address_while_its_broker_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_proxy_follows_a_port_that_is_mapped_after_the_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
-    let container = Container::start(&folder.path().join("store"), names.local_addr(), &[]);
+    let local = LocalCluster::start(1);
+    let container = Container::start(&local, "store", &[]);
     let mapped = ports::free(1);
     let _outside = closed(mapped);
     container.admin(&format!("updateBrokerConfig -k listenPort -v {mapped}"));
@@ -121,15 +119,14 @@ async fn the_proxy_follows_a_port_that_is_mapped_after_the_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_and_the_audit_log_see_the_address_of_the_client() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
+    let local = LocalCluster::start(1);
     let keys = [
         "authenticationEnabled=true",
         "authorizationEnabled=true",
         r#"initAuthenticationUser={"username":"operator","password":"the-secret"}"#,
         "grpcProxyProtocolFrom=127.0.0.1",
     ];
-    let mut container = Container::start(&folder.path().join("store"), names.local_addr(), &keys);
+    let mut container = Container::start(&local, "store", &keys);
     super::network::serving(&container.client_at("192.0.2.1").await).await;
     container.admin("createUser -u seller -p the-secret");
     container.admin(
@@ -175,23 +172,20 @@ async fn clients_count_towards_the_connections_of_the_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_follow_the_master_to_another_process_and_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
+    let local = LocalCluster::start(1);
     let members = [
         ("a", "brokerId=0", "brokerRole=ASYNC_MASTER"),
         ("b", "brokerId=1", "brokerRole=SLAVE"),
     ]
-    .map(|(store, id, role)| {
-        Container::start(
-            &folder.path().join(store),
-            names.local_addr(),
-            &["brokerIP1=127.0.0.1", id, role],
-        )
-    });
+    .map(|(store, id, role)| Container::start(&local, store, &["brokerIP1=127.0.0.1", id, role]));
     let sdk = Sdk::connect(&members[0].proxy, "one").await;
     sdk.send(message("T", "first")).await;
     for master in members.iter().rev() {
-        let line = format!("electMaster -n {} -b {}", names.local_addr(), master.broker);
+        let line = format!(
+            "electMaster -n {} -b {}",
+            local.name_servers()[0],
+            master.broker
+        );
         WAIT.until("the handover", || {
             finish(tool().args(line.split(' '))).status == 0
         });
@@ -229,11 +223,10 @@ async fn a_proxy_that_reaches_no_broker_says_so_until_it_reaches_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_demands_tls_is_not_reached_without_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
-    let named = |keys: Keys| keys.set("namesrvAddr", names.local_addr());
+    let local = LocalCluster::start(1);
+    let named = |keys: Keys| keys.set("namesrvAddr", &local.name_servers()[0]);
     let _broker = LocalBroker::start(
-        named(Keys::broker(&folder.path().join("store"))).set("tls.server.mode", "enforcing"),
+        named(Keys::broker(&local.folder().join("store"))).set("tls.server.mode", "enforcing"),
     )
     .await;
     let (keys, metrics) = monitored(named(Keys::proxy()));
@@ -243,10 +236,8 @@ async fn a_broker_that_demands_tls_is_not_reached_without_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slave_says_that_its_proxy_reaches_no_master() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
-    let start =
-        |store, keys| Container::start(&folder.path().join(store), names.local_addr(), keys);
+    let local = LocalCluster::start(1);
+    let start = |store, keys| Container::start(&local, store, keys);
     let master = start("master", &["brokerIP2=127.0.0.1"][..]);
     let slave = start("slave", &["brokerId=1", "brokerRole=SLAVE"]);
     assert_eq!(
@@ -258,13 +249,8 @@ async fn a_slave_says_that_its_proxy_reaches_no_master() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_unready_while_its_proxy_drains() {
-    let folder = tempfile::tempdir().unwrap();
-    let names = name_server(&Keys::name_server(folder.path()));
-    let mut container = Container::start(
-        &folder.path().join("store"),
-        names.local_addr(),
-        &["grpcDrainMillis=600000"],
-    );
+    let local = LocalCluster::start(1);
+    let mut container = Container::start(&local, "store", &["grpcDrainMillis=600000"]);
     readiness(&container.metrics, 200, "ok").await;
     container.program.signal(Signal::TERM);
     readiness(&container.metrics, 503, "the proxy is stopping").await;

@@ -1,7 +1,6 @@
 //! A long test with consumers that crash, and consumers that stop and return later. Every group gets every acknowledged message, and
 //! the broker's memory does not grow.
 
-use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Delivery, Filter, Message, PushConsumer, StartFrom};
 use minimq_protocol::body::TopicConfig;
+use minimq_testkit::Ledger;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
@@ -23,7 +23,7 @@ const SLACK_KIB: u64 = 8 * 1024;
 /// Number of producers. Each waits for the answer and pauses before it sends its next message.
 const SENDERS: u64 = 4;
 
-type Numbers = Arc<Mutex<HashSet<u64>>>;
+type SharedLedger = Arc<Mutex<Ledger<u64>>>;
 
 /// How the members of a group leave.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ enum Leaves {
 
 /// A consumer group that has at most one member at a time.
 struct Group {
-    got: Numbers,
+    ledger: SharedLedger,
     stop: Arc<AtomicBool>,
     /// Number of members so far.
     lives: Arc<AtomicU64>,
@@ -47,19 +47,20 @@ struct Group {
 
 impl Group {
     fn start(name: &'static str, leaves: Leaves, name_server: &str) -> Self {
-        let (got, stop) = (Numbers::default(), Arc::<AtomicBool>::default());
+        let (ledger, stop) = (SharedLedger::default(), Arc::<AtomicBool>::default());
         let lives = Arc::<AtomicU64>::default();
         let thread = std::thread::spawn({
-            let (got, stop, lives) = (Arc::clone(&got), Arc::clone(&stop), Arc::clone(&lives));
+            let (ledger, stop, lives) =
+                (Arc::clone(&ledger), Arc::clone(&stop), Arc::clone(&lives));
             let name_server = name_server.to_owned();
             move || {
-                while !live(name, leaves, &name_server, &got, &stop) {
+                while !live(name, leaves, &name_server, &ledger, &stop) {
                     lives.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
         Self {
-            got,
+            ledger,
             stop,
             lives,
             thread,
@@ -72,7 +73,7 @@ fn live(
     name: &'static str,
     leaves: Leaves,
     name_server: &str,
-    got: &Numbers,
+    ledger: &SharedLedger,
     stop: &AtomicBool,
 ) -> bool {
     let (up, down) = match leaves {
@@ -85,7 +86,7 @@ fn live(
     let begin = Instant::now();
     let (client, consumer) = runtime.block_on(async {
         let client = connect(name_server).await;
-        let consumer = member(&client, name, got).await;
+        let consumer = member(&client, name, ledger).await;
         while begin.elapsed() < up && !stop.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -110,8 +111,8 @@ fn live(
     last
 }
 
-async fn member(client: &Client, group: &str, got: &Numbers) -> PushConsumer {
-    let got = got.clone();
+async fn member(client: &Client, group: &str, ledger: &SharedLedger) -> PushConsumer {
+    let ledger = ledger.clone();
     client
         .push_consumer(group)
         .subscribe(TOPIC, Filter::all())
@@ -119,7 +120,7 @@ async fn member(client: &Client, group: &str, got: &Numbers) -> PushConsumer {
         .run(move |message: Delivery| {
             let number = String::from_utf8_lossy(message.body());
             let number = number.trim_start().parse().unwrap();
-            got.lock().insert(number);
+            ledger.lock().deliver(number);
             async { Ok::<_, Infallible>(()) }
         })
         .await
@@ -150,7 +151,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
     let admin = client.admin();
     admin.create_topic(&broker.address, &config).await.unwrap();
 
-    let acknowledged = Numbers::default();
+    let acknowledged = Arc::<Mutex<Vec<u64>>>::default();
     let stop = Arc::new(AtomicBool::new(false));
     let mut senders = Vec::new();
     for first in 0..SENDERS {
@@ -161,7 +162,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
             while !stop.load(Ordering::Relaxed) {
                 let message = Message::new(TOPIC, format!("{number:200}"));
                 if producer.send(message).await.is_ok() {
-                    acknowledged.lock().insert(number);
+                    acknowledged.lock().push(number);
                 }
                 number += SENDERS;
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -174,7 +175,9 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
         Group::start("lagging", Leaves::Lagging, name_server),
     ];
     WAIT.until_async("every group gets messages", async || {
-        groups.iter().all(|group| !group.got.lock().is_empty())
+        groups
+            .iter()
+            .all(|group| !group.ledger.lock().delivered().is_empty())
     })
     .await;
 
@@ -190,12 +193,16 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
         sender.await.unwrap();
     }
     let acknowledged = acknowledged.lock().clone();
-    WAIT.until_async("every group has every acknowledged message", async || {
-        groups
-            .iter()
-            .all(|group| acknowledged.is_subset(&group.got.lock()))
-    })
-    .await;
+    for group in &groups {
+        for &number in &acknowledged {
+            group.ledger.lock().acknowledge(number);
+        }
+    }
+    WAIT.attempt_async(async || groups.iter().all(|group| group.ledger.lock().is_complete()))
+        .await;
+    for group in &groups {
+        group.ledger.lock().check();
+    }
     let lives = groups
         .each_ref()
         .map(|group| group.lives.load(Ordering::Relaxed));

@@ -9,8 +9,8 @@ use minimq_broker::{Broker, Environment};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
 use minimq_store::{PhysicalOffset, common_point};
+use minimq_testkit::LocalCluster;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, name_server};
 
 use super::addresses::{configure, trouble};
 use super::copies::{FILES, SLAVE, end, has_all};
@@ -40,14 +40,13 @@ struct Set {
     time: Time,
     /// The setting for both brokers.
     name_server: String,
-    _server: (minimq_namesrv::Running, TemporaryFolder),
+    _cluster: LocalCluster,
 }
 
 impl Set {
     async fn start() -> Self {
-        let folder = TemporaryFolder::new().unwrap();
-        let server = name_server(&Keys::name_server(folder.path()));
-        let name_server = format!("namesrvAddr={}", server.local_addr());
+        let cluster = LocalCluster::start(1);
+        let name_server = format!("namesrvAddr={}", cluster.name_servers()[0]);
         let time = Time::new();
         let master = time.broker(&[FILES, &name_server]).await;
         let slave = time
@@ -64,7 +63,7 @@ impl Set {
             places,
             time,
             name_server,
-            _server: (server, folder),
+            _cluster: cluster,
         }
     }
 

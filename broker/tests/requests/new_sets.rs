@@ -1,12 +1,11 @@
 //! Where a group starts at a broker set that gets a topic which the group reads at another set.
 
 use minimq_common::clock::Clock;
-use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::LocalCluster;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, name_server};
 
 use super::journal::{commit, delete_topic, done, query_offset};
 use super::receiving::pop;
@@ -18,17 +17,15 @@ struct Sets {
     new: Harness,
     /// The setting that lets a broker join them.
     joined: String,
-    _name_server: minimq_namesrv::Running,
-    _folder: TemporaryFolder,
+    _cluster: LocalCluster,
 }
 
 const APART: &str = "namesrvAddr=";
 
 impl Sets {
     async fn start() -> Self {
-        let folder = TemporaryFolder::new().unwrap();
-        let server = name_server(&Keys::name_server(folder.path()));
-        let joined = format!("namesrvAddr={}", server.local_addr());
+        let cluster = LocalCluster::start(1);
+        let joined = format!("namesrvAddr={}", cluster.name_servers()[0]);
         // Any group reads a queue from the beginning while all of it is in memory.
         let no_memory = "accessMessageInMemoryMaxRatio=0";
         let old = Harness::start(&[&joined, no_memory]).await;
@@ -41,8 +38,7 @@ impl Sets {
             old,
             new,
             joined,
-            _name_server: server,
-            _folder: folder,
+            _cluster: cluster,
         }
     }
 }
