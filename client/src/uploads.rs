@@ -100,8 +100,9 @@ impl Core {
     }
 }
 
-/// Whether a filter server refuses the filter itself. Returns false if the server is busy, cannot be reached, or is
-/// still compiling.
+/// Whether a filter server refuses the filter itself, or the account. Returns false if the server is busy, cannot be
+/// reached, or is still compiling.
 fn is_final(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
+    error.is_access_failure()
+        || matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
 }

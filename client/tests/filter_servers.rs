@@ -1,11 +1,13 @@
-//! WebAssembly filters with real filter servers: uploads, failover, and consumers without a filter server.
+//! WebAssembly filters at filter servers: uploads, failover, and consumers without a filter server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minimq_client::{Client, Filter, Message, PushConsumer};
+use minimq_client::{Client, ErrorKind, Filter, Message, PushConsumer};
+use minimq_protocol::code::{request, response};
 
 use crate::support::applications::{reading, writing};
+use crate::support::fake::{Fake, Reply};
 use crate::support::{Cluster, Seen, WAIT};
 
 /// Keeps messages whose body has an even length.
@@ -225,4 +227,18 @@ async fn subscribing_with_an_invalid_module_returns_the_reason() {
         .await;
     consumer.shutdown().await;
     server.stop(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_queues_learns_that_the_filter_server_refuses_its_user() {
+    let fake = Fake::start("broker-a").await;
+    fake.script(request::REGISTER_MESSAGE_FILTER_CLASS, |_| {
+        Reply::Refusal(response::NO_PERMISSION, "User:shop is not found.")
+    });
+    let client = fake.client().await;
+    // These ids come first, and get all four queues.
+    fake.members(&["!1", "!2", "!3", "!4", client.client_id()]);
+    let builder = reading(&client, "G", "T").subscribe("T", Filter::wasm(EVEN));
+    let ready = async { builder.run(|_| async {}).await?.ready().await };
+    assert_eq!(ready.await.unwrap_err().kind(), ErrorKind::Unauthenticated);
 }

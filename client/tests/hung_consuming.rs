@@ -1,9 +1,10 @@
 //! Consumers go on while one server does not answer.
 
-use minimq_client::{ConsumerState, Error, Filter};
+use minimq_client::{ConsumerState, Error, Filter, PushConsumer};
+use minimq_protocol::code::request;
 
 use crate::support::applications::{reading, writing};
-use crate::support::fake::Fake;
+use crate::support::fake::{Fake, Reply};
 use crate::support::kinds::{Member, problem};
 use crate::support::proxy::Fault;
 use crate::support::scene::{LONG, SHORT, Scene};
@@ -63,4 +64,37 @@ async fn held_pulls_leave_a_hung_filter_server() {
         healthy.deliver("T", &[body]).await;
     }
     seen.gets(0..3).await;
+}
+
+async fn consume_through(filters: &Fake, broker: &Fake) -> PushConsumer {
+    broker.filters(false);
+    broker.add_filter_server(filters);
+    let client = broker
+        .client_of(broker.client_builder().max_silence(LONG))
+        .await;
+    let builder = reading(&client, "G", "T").subscribe("T", Filter::wasm("(module)"));
+    builder.pull_hold(LONG).run(|_| async {}).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_is_not_ready_before_its_filter_server_answers() {
+    let (broker, filters) = (Fake::start("broker-a").await, Fake::start("filters").await);
+    filters.script(request::GET_MIN_OFFSET, |_| Reply::Wait);
+    let consumer = consume_through(&filters, &broker).await;
+    tokio::select! {
+        ready = consumer.ready() => panic!("only the broker has answered, but ready() is {ready:?}"),
+        () = problem(consumer.events(), Error::is_retryable) => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_is_ready_again_when_the_broker_behind_its_filter_server_answers() {
+    let (broker, filters) = (Fake::start("broker-a").await, Fake::start("filters").await);
+    let consumer = consume_through(&filters, &broker).await;
+    ends(consumer.ready()).await.unwrap();
+    broker.script(request::GET_MIN_OFFSET, |_| Reply::Wait);
+    WAIT.until_async("it fails", async || !consumer.status().is_ready())
+        .await;
+    broker.script(request::GET_MIN_OFFSET, |_| Reply::Usual);
+    ends(consumer.ready()).await.unwrap();
 }

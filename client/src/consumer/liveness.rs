@@ -87,19 +87,21 @@ impl Liveness {
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut silence = self.subscribe(poll);
         // If the server may not hold the request, only its answer shows that it is done. A probe can overtake it.
-        let may_be_held = !poll.hold.is_zero();
+        let mut is_probe_enough = !poll.hold.is_zero();
         loop {
             let error = silence.borrow_and_update().clone();
             match error {
                 Some(_) if has_alternative() => return,
                 Some(error) => {
+                    // If the silence is the only problem, any answer ends it.
+                    is_probe_enough |= poll.indicator.is_working();
                     poll.indicator.fails(&error);
                     self.core.doubt_route(poll.topic).await;
                     _ = timeout(LOOK_AROUND_EVERY, silence.changed()).await;
                 }
                 None => tokio::select! {
                     _ = silence.changed() => {}
-                    () = self.confirm(poll), if may_be_held && !poll.indicator.is_working() => {}
+                    () = self.confirm(poll), if is_probe_enough && !poll.indicator.is_working() => {}
                 },
             }
         }

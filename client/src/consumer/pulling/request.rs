@@ -1,6 +1,7 @@
 //! Sends one pull, to a broker or to one of its filter servers (`PullAPIWrapper` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::Command;
@@ -80,11 +81,15 @@ impl Pull<'_> {
                 .is_some_and(|now| now.addr != broker.addr)
         };
         let pulled = if self.has_uploaded_filter() {
-            // The broker may hang behind a filter server that answers.
+            // The broker may hang behind a filter server that answers. Its own answers do not show that the pull is held.
+            let at_broker = LongPoll {
+                hold: Duration::ZERO,
+                ..self.long_poll(broker.addr)
+            };
             let abandoned = self
                 .membership()
                 .liveness
-                .abandoned(self.long_poll(broker.addr), || self.route_has(has_other));
+                .abandoned(at_broker, || self.route_has(has_other));
             tokio::select! {
                 biased;
                 pulled = Box::pin(self.through_filter_server(&route, broker.addr, request)) => pulled?,
