@@ -119,7 +119,7 @@ impl Term {
 
 #[derive(Default)]
 pub(super) struct ClusterModel {
-    pub(super) scaling: super::scaling::Ledger,
+    pub(super) scaling: super::scaling::Traffic,
     pub(super) is_initialized: bool,
     pub(super) writes: Vec<Write>,
     pub(super) deletions: Vec<Deletion>,

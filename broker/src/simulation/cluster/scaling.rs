@@ -2,7 +2,7 @@
 //! those of `mqadmin`: close the queue for sends, wait until the set counts nothing, and remove the queue. By then the group must
 //! have every message.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
 use minimq_protocol::code::request;
@@ -16,6 +16,7 @@ use minimq_protocol::internal::remains::{Remains, RemainsQuery};
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::{Command, sys_flag};
+use minimq_testkit::Ledger;
 
 use super::settings::Setting;
 use crate::simulation::actors::{Manner, Reader, group_request};
@@ -45,10 +46,9 @@ enum Way {
 
 /// What the producers have been promised, and what the group has got.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct Traffic {
     attempts: usize,
-    promised: BTreeSet<usize>,
-    consumed: BTreeSet<usize>,
+    ledger: Ledger<usize>,
     open: BTreeMap<usize, OpenTransaction>,
 }
 
@@ -82,12 +82,8 @@ impl Run {
             })
         });
         self.complete(set, move |operator| operator.remove_queue(way).boxed());
-        let ledger = &self.model.get().scaling;
-        let lost = Vec::from_iter(ledger.promised.difference(&ledger.consumed));
-        assert!(
-            lost.is_empty(),
-            "the queue has gone before the group got {lost:?}"
-        );
+        let lost = self.model.get().scaling.ledger.faults();
+        assert!(lost.is_empty(), "the queue has gone too early: {lost:?}");
     }
 }
 
@@ -133,7 +129,7 @@ impl Operator {
         let request = Command::request_with(request::SEND_MESSAGE_V2, &header)
             .with_body(number.to_string().into_bytes());
         let answer = self.client.call(request).await.ok()?;
-        self.model.get().scaling.promised.insert(number);
+        self.model.get().scaling.ledger.acknowledge(number);
         Some((number, answer))
     }
 
@@ -172,11 +168,9 @@ impl Operator {
 
     async fn consume(&mut self) -> Option<()> {
         let pulled = self.client.pull_at(READER, 0, Manner::Thorough).await?;
-        self.model
-            .get()
-            .scaling
-            .consumed
-            .extend(pulled.records.iter().map(number_of));
+        for record in &pulled.records {
+            self.model.get().scaling.ledger.deliver(number_of(record));
+        }
         self.client
             .call(READER.commit(pulled.next_offset))
             .await
