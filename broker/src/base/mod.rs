@@ -6,6 +6,7 @@ mod hash_map;
 mod identity;
 mod locks;
 mod names;
+mod ordered_watch;
 mod peers;
 mod refusal;
 mod saved_file;
@@ -25,6 +26,7 @@ pub use identity::Identity;
 pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
+pub(crate) use ordered_watch::OrderedWatch;
 pub(crate) use peers::{
     Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, RegistrationExtras,
     ReportExtras, Target, TopicReader, TopicReaders, account_of, client_of,

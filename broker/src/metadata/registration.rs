@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::TopicConfig;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::Mutex;
+use crate::base::{Mutex, OrderedWatch};
 
 /// How long a change waits for the answer of a name server.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(300);
@@ -22,9 +22,7 @@ pub struct Registration {
     pub(crate) changed: Notify,
     pub(crate) news: Mutex<News>,
     /// Number of the last change that the name servers know.
-    pub(crate) told: watch::Sender<u64>,
-    /// Changes wait for `told` in turn, so that they are answered in their order. A `watch` wakes its tasks in a random one.
-    turn: tokio::sync::Mutex<()>,
+    pub(crate) told: OrderedWatch<u64>,
     /// For each name server, why it did not take the last registration; `None` if it did.
     refusals: Mutex<HashMap<String, Option<String>>>,
 }
@@ -93,9 +91,7 @@ impl Registration {
     /// Returns when the name servers that answer know all changes so far.
     pub(crate) async fn all_told(&self) {
         let wanted = self.changes();
-        let _turn = self.turn.lock().await;
-        // `self` owns the sender, so this cannot fail.
-        let _ = self.told.subscribe().wait_for(|told| *told >= wanted).await;
+        self.told.wait_in_turn(|told| *told >= wanted).await;
     }
 
     /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a topic finds it in

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
-use crate::base::{Mutex, Refusal, may_block, name_servers_of};
+use crate::base::{Mutex, OrderedWatch, Refusal, may_block, name_servers_of};
 use crate::log::journal::{StoreLog, Writer};
 use crate::metadata::PATIENCE;
 use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, Queues, offset_changes};
@@ -35,9 +35,7 @@ pub(crate) struct NewSets {
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
     /// The number of the last registration that a round has covered. `None`: the task does not run.
-    pub(crate) covered: watch::Sender<Option<u64>>,
-    /// Changes wait for `covered` in turn, so that they are answered in their order.
-    turn: tokio::sync::Mutex<()>,
+    pub(crate) covered: OrderedWatch<Option<u64>>,
     pub(crate) known: Mutex<KnownReaders>,
     /// Why the last round has left topics in doubt.
     pub(crate) failure: Mutex<Option<String>>,
@@ -59,10 +57,7 @@ impl NewSets {
     /// Waits a short time for the round that covers a registration. So a group that starts after a topic's creation counts as new.
     pub(crate) async fn soon_covered(&self, registration: u64) {
         let is_covered = |covered: &Option<u64>| covered.is_none_or(|last| last >= registration);
-        let round = async {
-            let _turn = self.turn.lock().await;
-            let _ = self.covered.subscribe().wait_for(is_covered).await;
-        };
+        let round = self.covered.wait_in_turn(is_covered);
         let _ = tokio::time::timeout(PATIENCE, round).await;
     }
 }
