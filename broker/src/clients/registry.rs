@@ -143,7 +143,7 @@ struct Tables {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or subscribes otherwise than before, and the group's members disagree.
+    /// The member is new or subscribes otherwise than before, and differs from another one. If the others disagree already, it may be false.
     pub mixed: bool,
     /// The same client id is alive on another address.
     pub duplicate_id: bool,
@@ -217,8 +217,8 @@ impl ClientRegistry {
             .members
             .get(&id)
             .is_none_or(|before| before.topics != member.topics);
+        changed.mixed = is_news && group.disagrees_with(&member);
         changed.membership = group.members.insert(id, member).is_none();
-        changed.mixed = is_news && !group.disputed_topics().is_empty();
         group
             .topic_lists
             .insert(id, bytes.charge(topic_list_bytes(data)));
@@ -516,6 +516,15 @@ impl ClientRegistry {
 }
 
 impl ConsumerGroup {
+    /// Any other member stands for all, so that the cost does not grow with the group. If those differ, that was noticed before.
+    fn disagrees_with(&self, member: &Member) -> bool {
+        let mut members = self.members.values();
+        let other = members.find(|other| other.connection.id() != member.connection.id());
+        other.is_some_and(|other| {
+            BTreeSet::from_iter(&*other.topics) != BTreeSet::from_iter(&*member.topics)
+        })
+    }
+
     /// The topics that not all members subscribe alike.
     fn disputed_topics(&self) -> BTreeSet<&str> {
         let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();

@@ -66,6 +66,34 @@ async fn members_that_subscribe_differently_are_logged_and_listed() {
     broker.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_group_is_logged_only_when_a_member_subscribes_differently() {
+    let lines = warnings();
+    let broker = Harness::start(&[]).await;
+    let of_topic = |number| consumer("Crowd", &format!("T{number}"), ("TAG", "*"), 1);
+    let mut beat = of_topic(0);
+    beat.consumer_data_set[0].subscription_data_set = (0..100)
+        .flat_map(|number| of_topic(number).consumer_data_set)
+        .flat_map(|group| group.subscription_data_set)
+        .collect();
+    assert_eq!(broker.heartbeat(&beat).await.code, 0);
+    let members = Vec::from_iter((0..100).map(|_| new_client()));
+    for (member, _) in &members {
+        beat.consumer_data_set[0]
+            .subscription_data_set
+            .rotate_left(1);
+        let request = Command::request(request::HEART_BEAT).with_body(beat.to_wire());
+        let answer = member.call(&broker.addr, request, super::support::TIMEOUT);
+        assert_eq!(answer.await.unwrap().code, 0);
+    }
+    let told = |line: &String| line.contains("Crowd");
+    assert!(!lines.lock().unwrap().iter().any(told));
+    beat.consumer_data_set[0].subscription_data_set.pop();
+    assert_eq!(broker.heartbeat(&beat).await.code, 0);
+    logged(&["Crowd", "subscribe differently"]).await;
+    broker.stop().await;
+}
+
 /// After its start, the broker connects once to the address that it advertises to clients. The address may be a host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_advertised_address_that_does_not_answer_is_logged() {
