@@ -16,6 +16,7 @@ use super::journal::done;
 use super::receiving::pop;
 use super::silent_peers::attach_filter;
 use super::support::{Harness, TIMEOUT, records, send_request};
+use super::timers::Time;
 
 const LONG_POLL: (&str, &str) = ("pollTime", "600000");
 
@@ -283,5 +284,38 @@ async fn an_ordered_delivery_that_is_not_confirmed_in_time_is_refused_and_taken_
     );
     let again = records(&broker.call(receive(LONG_POLL)).await);
     assert_eq!(again[0].reconsume_times(), 0);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordered_message_does_not_come_again_while_its_delivery_is_unconfirmed() {
+    let (disk, mut time) = (SimulatedDisk::new(), Time::new());
+    time.environment.disk = Arc::new(disk.clone());
+    let settings = ["flushDiskType=SYNC_FLUSH", "syncFlushTimeout=3600000"];
+    let broker = time.broker(&settings).await;
+    broker.send("T", &[], "x").await;
+    broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
+    broker.broker.settle().await;
+    let receive = || pop("G", "T", &[("order", "true"), ("invisibleTime", "1000")]);
+    disk.hold_syncs(true);
+    let (first, others) = tokio::join!(broker.call(receive()), async {
+        let has_begun = async || broker.broker.offsets.get("G", "T", 0).is_some();
+        until_async("the first request is served", has_begun).await;
+        let mut codes = Vec::new();
+        for ms in [0, 2000] {
+            time.manual.set_ms(time.start + ms);
+            // A proxy's request is answered even while the disk hangs.
+            let other = receive()
+                .with_ext(SDK_PEER, "127.0.0.1:9")
+                .with_ext(SDK_CLIENT, "sdk");
+            codes.push(broker.call(other).await.code);
+        }
+        disk.hold_syncs(false);
+        codes
+    });
+    assert_eq!(others, [POLLING_TIMEOUT; 2]);
+    assert_eq!(records(&first)[0].reconsume_times(), 0);
+    let again = records(&broker.call(receive()).await);
+    assert_eq!(again[0].reconsume_times(), 1);
     broker.stop().await;
 }

@@ -19,21 +19,7 @@ impl GroupWorker {
         }
     }
 
-    /// The wait for the slaves can outlast the invisible time, so some of the messages may have been handed out again.
-    pub(super) fn take_back_withheld(&self, answer: &Answer) {
-        self.plan_and_write(|steps| {
-            for ((id, offset), run) in self.pending(answer) {
-                if answer.due_ms.is_some_and(|due_ms| due_ms <= run.taken_ms) && run.attempts > 1 {
-                    let attempts = run.attempts - 1;
-                    let step = Run { attempts, ..run }.due_at(offset..offset + 1, run.due_ms);
-                    steps.push(QueueRef::from_wire(id), step);
-                }
-            }
-        });
-        self.take_back_at_once(answer);
-    }
-
-    fn take_back_at_once(&self, answer: &Answer) {
+    pub(super) fn take_back_at_once(&self, answer: &Answer) {
         self.take_back(answer, answer.pop_ms);
     }
 
@@ -59,18 +45,12 @@ impl GroupWorker {
         self.answers.at_proxies = at_proxies;
     }
 
-    fn pending(&self, answer: &Answer) -> impl Iterator<Item = (Place, Run)> {
-        answer.places.iter().filter_map(move |&(id, offset)| {
-            let run = self.queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
-            Some(((id, offset), run))
-        })
-    }
-
     /// The messages of an answer that were neither acknowledged, put off, given back nor handed out again.
     fn untouched(&self, answer: &Answer) -> impl Iterator<Item = (Place, Run)> {
-        self.pending(answer).filter(move |(_, run)| {
+        answer.places.iter().filter_map(move |&(id, offset)| {
+            let run = self.queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
             let is_hidden = run.holder != 0 || Some(run.due_ms) == answer.due_ms;
-            run.taken_ms == answer.pop_ms && is_hidden
+            (run.taken_ms == answer.pop_ms && is_hidden).then_some(((id, offset), run))
         })
     }
 

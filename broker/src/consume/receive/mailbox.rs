@@ -27,6 +27,8 @@ pub(crate) enum Job {
     Settle(Settling),
     /// A proxy has passed on the answer that began with this message.
     PassedOn(Handle),
+    /// The disk and the slaves have the delivery of this answer.
+    Confirmed(Answer),
     /// The consumer has got a refusal in the place of this answer.
     Withheld(Answer),
     /// The consumer with this number has left the group.

@@ -1,6 +1,6 @@
 //! The answers that may not have reached their consumers yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::connection::ConsumerConnection;
@@ -47,6 +47,8 @@ pub(super) struct RecentAnswers {
     pub(super) with_id: VecDeque<(String, Answer)>,
     /// By their time and their first message.
     pub(super) at_proxies: BTreeMap<(i64, Place), AtProxy>,
+    /// The messages whose delivery waits for the disk or the slaves. No consumer has them yet, so they must not become due.
+    pub(super) unconfirmed: BTreeSet<Place>,
 }
 
 impl RecentAnswers {
@@ -78,7 +80,13 @@ impl RecentAnswers {
             .remove(&(first.pop_ms, (first.queue_id, first.offset)));
     }
 
-    pub(super) fn waits_for_proxy(&self) -> bool {
-        !self.at_proxies.is_empty()
+    pub(super) fn end_wait(&mut self, answer: &Answer) {
+        for place in &answer.places {
+            self.unconfirmed.remove(place);
+        }
+    }
+
+    pub(super) fn are_all_sent(&self) -> bool {
+        self.at_proxies.is_empty() && self.unconfirmed.is_empty()
     }
 }

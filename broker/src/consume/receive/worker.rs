@@ -179,7 +179,11 @@ impl GroupWorker {
                     Job::Settle(settling) => settlements.push(settling),
                     Job::CheckRights => self.check_rights(),
                     Job::PassedOn(first) => self.answers.passed_on(first),
-                    Job::Withheld(answer) => self.take_back_withheld(&answer),
+                    Job::Confirmed(answer) => self.answers.end_wait(&answer),
+                    Job::Withheld(answer) => {
+                        self.answers.end_wait(&answer);
+                        self.take_back_at_once(&answer);
+                    }
                     Job::Leave(consumer) => {
                         // What it has said about its messages before it left still counts.
                         self.settle(std::mem::take(&mut settlements));
@@ -215,9 +219,8 @@ impl GroupWorker {
                     return self.leave(&mut mailboxes);
                 }
             }
-            is_idle = self.waiters.is_empty()
-                && self.holders.is_empty()
-                && !self.answers.waits_for_proxy();
+            is_idle =
+                self.waiters.is_empty() && self.holders.is_empty() && self.answers.are_all_sent();
             if has_more && !self.waiters.is_empty() {
                 self.wait_for_archive().await;
                 tokio::task::yield_now().await;
@@ -350,7 +353,13 @@ impl GroupWorker {
         has_more
     }
 
-    fn answer_when_durable(&self, waiter: Waiter, batch: ReceivedBatch, durability: Durability) {
+    fn answer_when_durable(
+        &mut self,
+        waiter: Waiter,
+        batch: ReceivedBatch,
+        durability: Durability,
+    ) {
+        self.answers.unconfirmed.extend(&batch.places);
         let (receives, group, topic) = (
             self.receives.clone(),
             self.group.clone(),
@@ -366,13 +375,12 @@ impl GroupWorker {
             } else {
                 durable.await
             };
-            if outcome.is_err() {
-                receives.submit(
-                    &group,
-                    &topic,
-                    Job::Withheld(Answer::to(&waiter.request, &batch)),
-                );
-            }
+            let answer = Answer::to(&waiter.request, &batch);
+            let job = match outcome {
+                Ok(()) => Job::Confirmed(answer),
+                Err(_) => Job::Withheld(answer),
+            };
+            receives.submit(&group, &topic, job);
             waiter.answer(outcome.map(|()| &batch));
         });
     }

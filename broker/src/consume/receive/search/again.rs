@@ -47,16 +47,22 @@ impl Search<'_> {
     fn due_runs(&self, id: QueueRef, now_ms: i64) -> Vec<(i64, Run)> {
         let own = self.worker.topic_hash;
         let first_kept = id.is_retry().then(|| self.worker.kept(id).start);
+        let unconfirmed = &self.worker.answers.unconfirmed;
+        let is_free = |(start, _): &(i64, Run)| !unconfirmed.contains(&(id.to_wire(), *start));
         let due = self.worker.queue(id, |queue| {
             let Some(first_kept) = first_kept else {
-                return queue.due(now_ms).take(self.wanted()).collect();
+                return queue
+                    .due(now_ms)
+                    .filter(is_free)
+                    .take(self.wanted())
+                    .collect();
             };
             // No other worker may ever look at a parked message that retention has deleted.
             let deleted = queue.runs().take_while(|(start, _)| *start < first_kept);
             let is_for_other = |due| matches!(due, Due::Parked(topic) if topic != own);
             let deleted = deleted.filter(|(_, run)| is_for_other(Due::from_stored(run.due_ms)));
             deleted
-                .chain(due_retries(queue, own, now_ms))
+                .chain(due_retries(queue, own, now_ms).filter(is_free))
                 .take(self.wanted())
                 .collect()
         });
