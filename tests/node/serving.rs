@@ -182,14 +182,16 @@ async fn consumers_upload_filters_only_with_the_option() {
     machines.start_all(&[0], "--key cluster.key");
     machines.ok("topic create T");
     machines.ok("user create shop -p secret-of-shop -t Super");
-    // The filter server learns of a new user within two seconds. Until then it refuses the user, and not the upload.
+    // The filter server learns of a new user within two seconds.
     let names_the_option = async || {
-        let started = start(&machines).await;
-        started.is_err_and(|error| error.to_string().contains("--allow-filter-uploads"))
+        start(&machines)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("--allow-filter-uploads")
     };
     WAIT.until_async("the refusal names the option", names_the_option)
         .await;
-    assert!(names_the_option().await);
     machines.node(0).stop();
     machines.start_all(&[0], "--key cluster.key --allow-filter-uploads");
     start(&machines).await.unwrap();
