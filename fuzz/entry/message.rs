@@ -34,7 +34,9 @@ pub(crate) fn records_are_read_or_refused(data: &[u8]) {
         let view = MessageView::parse(owned.clone()).unwrap();
         assert_eq!(view.body_bytes(), view.body());
         if view.magic() == MAGIC_V1 {
-            assert_eq!(view.fields().encode().unwrap(), owned);
+            let mut fields = view.fields();
+            fields.properties = view.stored_properties();
+            assert_eq!(fields.encode().unwrap(), owned);
         }
         let mut patched = owned.to_vec();
         patch(&mut patched, 1, 2, 3);
@@ -75,7 +77,9 @@ fn look_at(view: &MessageView) {
 pub(crate) fn properties_are_read_as_java_reads_them(data: &[u8]) {
     let properties = Properties::from_bytes(data);
     let pairs: Vec<(&[u8], &[u8])> = properties.iter_bytes().collect();
-    assert_eq!(pairs, java_pairs(data));
+    let mut expected = java_pairs(data);
+    expected.retain(|(name, _)| *name != b"__CRC32#");
+    assert_eq!(pairs, expected);
     for (name, _) in &pairs {
         let last = pairs.iter().rfind(|(other, _)| other == name).unwrap().1;
         if let Ok(name) = std::str::from_utf8(name) {

@@ -15,14 +15,16 @@ use crate::sys_flag;
 mod check;
 mod encode;
 mod layout;
+mod seal;
 
 pub use check::{Damage, Verdict, VerifyBody, check};
 pub use encode::{EncodeError, RecordFields};
 pub use layout::*;
+pub use seal::SEAL_LEN;
 
 /// A record that was checked once, so that reading its fields cannot fail.
 ///
-/// The topic is valid UTF-8, and the ports are valid. The body's checksum and the properties are not checked: see
+/// The topic is valid UTF-8, and the ports are valid. The checksums and the properties are not checked: see
 /// `check` and [`Properties`].
 #[derive(Clone)]
 pub struct MessageView<B = Bytes> {
@@ -188,14 +190,19 @@ impl<B: AsRef<[u8]>> MessageView<B> {
             .unwrap_or_default()
     }
 
-    /// The properties text.
+    /// The properties text, without the checksum that the broker has added at its end.
     #[must_use]
     pub fn properties(&self) -> Properties<'_> {
-        Properties::from_bytes(
-            self.bytes()
-                .get(self.layout.properties())
-                .unwrap_or_default(),
-        )
+        Properties::from_bytes(seal::without_seal(self.stored_properties()))
+    }
+
+    /// The properties text with the seal.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn stored_properties(&self) -> &[u8] {
+        self.bytes()
+            .get(self.layout.properties())
+            .unwrap_or_default()
     }
 
     /// Property `TAGS`.
@@ -232,7 +239,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         body.is_empty() || crate::crc::body_crc(body) == self.body_crc()
     }
 
-    /// All fields, for writing the record again or with changes.
+    /// All fields but the seal, for writing the record again or with changes.
     #[must_use]
     #[doc(hidden)]
     pub fn fields(&self) -> RecordFields<'_> {

@@ -109,6 +109,8 @@ pub mod name {
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
     /// The priority of a message: see [`priority_of`](super::priority_of).
     pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
+    /// The checksum of a whole record. [`Properties`](super::Properties) skips it.
+    pub const SEAL: &str = "__CRC32#";
 
     /// Names that user properties cannot have. As in Java, the list does not contain [`TRAN_PREPARED_QUEUE_OFFSET`],
     /// [`TRANSACTION_CHECK_TIMES`], [`CHECK_IMMUNITY_TIME_IN_SECONDS`] and [`INNER_MULTI_DISPATCH`].
@@ -157,6 +159,8 @@ pub fn priority_of(value: &str) -> Option<i32> {
 ///
 /// Uses Java's rules. The text between two 0x02 is a pair if it contains 0x01 with something before and after it;
 /// otherwise it is ignored. A value may itself contain 0x01. If a name is repeated, the last value counts.
+///
+/// `__CRC32#` is ignored too: it is the checksum of one stored record, and no part of the message.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Properties<'a>(&'a [u8]);
 
@@ -255,7 +259,7 @@ impl std::fmt::Debug for Properties<'_> {
 
 /// Result of [`Properties::soundness`].
 ///
-/// The properties of a record have no checksum. If they were not completely written, the lengths are still consistent
+/// If the properties of a record were not completely written, the lengths are still consistent
 /// and the text contains zero bytes. But a producer may also write a zero byte into a value, so the caller must
 /// decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -301,7 +305,7 @@ impl<'a> Iterator for Pairs<'a> {
                 None => (after, &[][..]),
             };
             self.rest = rest;
-            if !name.is_empty() && !value.is_empty() {
+            if !name.is_empty() && !value.is_empty() && name != name::SEAL.as_bytes() {
                 return Some((name, value));
             }
         }
@@ -423,7 +427,7 @@ pub enum UserPropertyError {
         /// Its value.
         value: String,
     },
-    /// The name is one of [`name::RESERVED`].
+    /// The name is one of [`name::RESERVED`], or [`name::SEAL`].
     #[error("the property name \"{name}\" is used by the system, choose another")]
     Reserved {
         /// Name of the property.
@@ -447,7 +451,7 @@ pub fn check_user_property(name: &str, value: &str) -> Result<(), UserPropertyEr
             value: value.to_owned(),
         });
     }
-    if name::RESERVED.contains(&name) {
+    if name::RESERVED.contains(&name) || name == name::SEAL {
         return Err(UserPropertyError::Reserved {
             name: name.to_owned(),
         });

@@ -206,7 +206,7 @@ impl Archiver {
     }
 }
 
-/// Whether a record has this topic, queue id and queue offset. Its checksum covers only the body.
+/// Whether a record has this topic, queue id and queue offset. The queue's entry may be wrong, and old records have no seal.
 fn is_message(record: &[u8], expected: (&str, i32, i64)) -> bool {
     RecordRef::parse_slice(record)
         .is_ok_and(|record| (record.topic(), record.queue_id(), record.queue_offset()) == expected)

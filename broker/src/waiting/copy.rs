@@ -33,7 +33,7 @@ pub(crate) fn fits(
     properties_len: usize,
     store: &Store,
 ) -> bool {
-    let rest = record.size() - record.topic().len() - record.properties().as_bytes().len();
+    let rest = record.size() - record.topic().len() - record.stored_properties().len();
     let len = rest + topic.len() + properties_len + BLANK_LEN;
     properties_len <= MAX_PROPERTIES_LEN && len as i64 <= store.log().file_size()
 }

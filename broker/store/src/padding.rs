@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use minimq_protocol::crc::BodyHash;
 use minimq_protocol::sys_flag::message::TRANSACTION_ROLLBACK;
 
 use crate::{AppendMessage, Appended, Author, PhysicalOffset, Store, StoreError};
@@ -53,7 +54,9 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
     fields.physical_offset = start.get();
     fields.store_timestamp = now_ms;
     let mut record = [0; MAX_HEAD];
-    let len = fields.encode_into(&mut record).map_err(failed)?;
+    let len = fields
+        .encode_sealed_into(&mut record, fields.seal_len(MAX_HEAD), BodyHash::default())
+        .map_err(failed)?;
     while let Appended::Waiting(ticket) = store
         .log_store()
         .append_records(start, &record[..len])

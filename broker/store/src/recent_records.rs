@@ -19,7 +19,7 @@ use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchRecord, Marks};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 72
+/// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 80
 /// bytes.
 const KEPT: usize = 16 * 1024;
 /// Number of records copied at a time.
@@ -106,6 +106,8 @@ pub(crate) struct RecentRecord {
     sys_flag: i32,
     topic_len: u16,
     properties_len: u16,
+    /// Bytes after the properties.
+    seal_len: u16,
 }
 
 impl RecentRecord {
@@ -118,6 +120,7 @@ impl RecentRecord {
         queue_offset: i64,
         store_timestamp: i64,
     ) -> Option<Self> {
+        let fields = message.fields(0);
         let properties = joined_len(message.properties, message.appended_properties);
         Some(Self {
             physical_offset,
@@ -127,9 +130,10 @@ impl RecentRecord {
             digest,
             size: i32::try_from(size).ok()?,
             queue_id: message.queue_id,
-            sys_flag: message.fields(0).written_sys_flag(),
+            sys_flag: fields.written_sys_flag(),
             topic_len: u16::try_from(message.topic.len()).ok()?,
             properties_len: u16::try_from(properties).ok()?,
+            seal_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
         })
     }
 
@@ -147,13 +151,15 @@ impl RecentRecord {
             sys_flag: record.sys_flag(),
             topic_len: u16::try_from(topic.len()).ok()?,
             properties_len: u16::try_from(properties.len()).ok()?,
+            seal_len: u16::try_from(record.stored_properties().len() - properties.len()).ok()?,
         })
     }
 
     /// Where topic and properties are in the log: the only bytes that [`RecentRecord::read`] needs.
     pub(crate) fn tail(&self) -> Range<i64> {
         let len = i64::from(self.topic_len) + 2 + i64::from(self.properties_len);
-        self.end() - len..self.end()
+        let end = self.end() - i64::from(self.seal_len);
+        end - len..end
     }
 
     /// Length of the record in bytes.
@@ -171,10 +177,11 @@ impl RecentRecord {
         if bytes.len() != self.size() {
             return None;
         }
-        let properties_at = bytes.len().checked_sub(usize::from(self.properties_len))?;
+        let properties_end = bytes.len().checked_sub(usize::from(self.seal_len))?;
+        let properties_at = properties_end.checked_sub(usize::from(self.properties_len))?;
         let topic_end = properties_at.checked_sub(2)?;
         let topic_at = topic_end.checked_sub(usize::from(self.topic_len))?;
-        let properties = bytes.get(properties_at..)?;
+        let properties = bytes.get(properties_at..properties_end)?;
         let value = |span: Option<Span>| span.and_then(|span| span.of(properties));
         Some(DispatchRecord {
             topic: std::str::from_utf8(bytes.get(topic_at..topic_end)?).ok()?,

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use minimq_protocol::message::{RecordFields, Verdict, VerifyBody, check};
 use minimq_store::{LogRead, PhysicalOffset};
 
 use crate::support::{
@@ -271,27 +272,23 @@ fn after_a_damaged_head_the_log_continues_at_the_next_record_with_a_queue_entry(
     assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
     drop(log);
 
-    // Without both, the next known start of a record is the start of the next file.
+    // Without both, a search finds the next record.
     std::fs::remove_file(root.join("damaged")).unwrap();
     let mut queues = NotedQueues::default();
     std::fs::write(root.join("abort"), b"").unwrap();
     let log = open_with(&golden_config(&root), &real(), &mut queues);
-    let lost = |row: &&(i64, i64, String, i64, i64)| row.0 < victim.0 || row.0 >= 131_072;
-    assert_eq!(
-        found(&queues),
-        rows.iter().filter(lost).cloned().collect::<Vec<_>>()
-    );
-    assert_eq!(log.report().damaged[0].to.get(), 131_072);
+    assert_eq!(found(&queues), expected);
+    assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
 }
 
 /// A recorded message, which will be appended again.
 struct Again {
-    fields: minimq_protocol::message::RecordFields<'static>,
+    fields: RecordFields<'static>,
     at: i64,
 }
 
 #[test]
-fn appending_the_recorded_messages_again_gives_the_recorded_bytes() {
+fn appending_the_recorded_messages_again_gives_the_recorded_bytes_and_a_seal() {
     for name in ["clean", "cqext", "killed"] {
         let folder = tempfile::tempdir().unwrap();
         let root = golden(name, folder.path());
@@ -307,8 +304,7 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes() {
                 .map(|path| std::fs::read(path).unwrap())
                 .collect()
         };
-        let log_of = |files: &[Vec<u8>]| files.concat();
-        let bytes: &'static [u8] = Box::leak(log_of(&recorded).into_boxed_slice());
+        let bytes: &'static [u8] = Box::leak(recorded.concat().into_boxed_slice());
         let again: Vec<Again> = rows(&manifest)
             .into_iter()
             .map(|(at, ..)| {
@@ -334,6 +330,7 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes() {
             |_| {},
         )
         .unwrap();
+        let mut end = 0;
         for Again { fields, at } in &again {
             time.store(fields.store_timestamp, std::sync::atomic::Ordering::Release);
             let message = minimq_store::AppendMessage {
@@ -352,23 +349,33 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes() {
                 joins_previous: false,
             };
             let result = append_one(&log, message).unwrap();
+            let size = fields.encoded_len() + fields.seal_len(usize::MAX);
+            if end % 65_536 + size + 8 > 65_536 {
+                end = usize::next_multiple_of(end, 65_536);
+            }
             assert_eq!(
-                (result.physical_offset.get(), result.queue_offset.get()),
-                (*at, fields.queue_offset),
+                (result.physical_offset.get() as usize, result.size as usize),
+                (end, size),
                 "{name}"
             );
+            end += size;
+            let Ok(LogRead::Found(written)) = log.log().read(result.physical_offset, size, true)
+            else {
+                panic!("{name}: no record for {at}");
+            };
+            let Verdict::Whole(written) = check(&written, VerifyBody::Crc) else {
+                panic!("{name}: a damaged record for {at}");
+            };
+            let unsealed = RecordFields {
+                physical_offset: *at,
+                properties: &written.stored_properties()[..fields.properties.len()],
+                ..written.fields()
+            };
+            assert!(
+                bytes[*at as usize..].starts_with(&unsealed.encode().unwrap()),
+                "{name}: the bytes differ at {at}"
+            );
         }
-        let end = log.log().max_offset().get() as usize;
-        log.close().unwrap();
-        let written: Vec<Vec<u8>> = (0..end.div_ceil(65_536))
-            .map(|number| {
-                std::fs::read(new_root.join(format!("commitlog/{:020}", number * 65_536))).unwrap()
-            })
-            .collect();
-        assert!(
-            log_of(&written)[..end] == bytes[..end],
-            "{name}: the bytes differ"
-        );
-        assert_eq!(end as i64, manifest["maxPhyOffset"].as_i64().unwrap());
+        assert_eq!(log.log().max_offset().get() as usize, end);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_store::io::RealDisk;
+use minimq_store::io::{Disk, RealDisk};
 use minimq_store::{AppendMessage, FilterBits, Store, StoreClock, StoreConfig};
 
 use crate::support::{message, small_config};
@@ -100,13 +100,14 @@ fn messages() -> Vec<AppendMessage<'static>> {
     vec![full_record(b"hello"), over_ipv6, large, large]
 }
 
-const FIRST: usize = 75 + 8 + 8 + 5 + 9 + PROPERTIES.len();
+const SEAL: usize = 20;
+const FIRST: usize = 75 + 8 + 8 + 5 + 9 + PROPERTIES.len() + 1 + SEAL;
 const SECOND: usize = FIRST + 24;
-const LARGE: usize = 91 + 5 + 1024;
+const LARGE: usize = 91 + 5 + 1024 + SEAL;
 
 /// Checks a record as the README's table lays it out, with host fields of `b` and `s` bytes.
 fn check_record(bytes: &[u8], at: usize, number: i64, sys_flag: i64, (b, s): (usize, usize)) {
-    let (n, t, p) = (5, "TopicTest".len(), PROPERTIES.len());
+    let (n, t, p) = (5, "TopicTest".len(), PROPERTIES.len() + 1 + SEAL);
     let record = &bytes[at..at + 75 + b + s + n + t + p];
     assert_eq!(i32_at(record, 0), record.len() as i64, "totalSize");
     assert_eq!(record[4..8], [0xDA, 0xA3, 0x20, 0xA7], "magicCode");
@@ -140,7 +141,10 @@ fn check_record(bytes: &[u8], at: usize, number: i64, sys_flag: i64, (b, s): (us
         p as i64,
         "propertiesLength"
     );
-    assert_eq!(&record[length + 2..], PROPERTIES.as_bytes(), "properties");
+    let sum = crc32fast::hash(&record[..record.len() - SEAL]) & 0x7FFF_FFFF;
+    let digits: String = format!("{sum:010}").chars().rev().collect();
+    let sealed = format!("{PROPERTIES}\u{2}__CRC32#\u{1}{digits}\u{2}");
+    assert_eq!(&record[length + 2..], sealed.as_bytes(), "properties");
 }
 
 #[test]
@@ -257,7 +261,9 @@ fn checkpoint_abort_lock_and_the_list_of_queues() {
     assert_eq!(i32_at(&file, 92), i64::from(sum), "CRC-32");
     assert!(file[96..].iter().all(|byte| *byte == 0));
 
-    assert_eq!(read(folder.path(), "abort"), b"");
+    let run = format!("ASYNC_FLUSH\t{}\n", RealDisk.boot_id());
+    let abort = format!("{run}sum\t{:08x}\n", crc32fast::hash(run.as_bytes()));
+    assert_eq!(read(folder.path(), "abort"), abort.as_bytes());
     assert_eq!(read(folder.path(), "lock"), b"lock");
     assert_eq!(
         String::from_utf8(read(folder.path(), "queues")).unwrap(),
@@ -294,12 +300,13 @@ fn the_list_of_damaged_parts() {
         .lines()
         .map(|line| line.split('\t').collect())
         .collect();
-    let [body, head] = &lines[..] else {
+    let [body, head, sum] = &lines[..] else {
         panic!("{text}")
     };
     let (to, from) = (FIRST.to_string(), (FIRST + SECOND).to_string());
     assert_eq!(body[..5], ["0", &to, "TopicTest", "3", "0"]);
     assert_eq!(head[..5], [&from, "2048", "-", "-", "-"]);
+    assert_eq!(sum[0], "sum");
     for line in [body, head] {
         assert!(line.len() == 6 && !line[5].is_empty(), "reason: {text}");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use minimq_protocol::message::MessageView;
+use minimq_protocol::message::{MessageView, SEAL_LEN};
 use minimq_store::io::{Disk, Operation};
 use minimq_store::{
     AppendError, AppendOutcome, Appended, FlushDiskType, FlushOutcome, LogRead, LogStore,
@@ -42,7 +42,7 @@ fn warm(log: &LogStore) -> PhysicalOffset {
 }
 
 #[test]
-fn a_record_on_disk_equals_the_recorded_one() {
+fn a_record_on_disk_equals_the_recorded_one_with_a_seal() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         mapped_file_size_commit_log: 8192,
@@ -69,24 +69,25 @@ fn a_record_on_disk_equals_the_recorded_one() {
             second.physical_offset.get(),
             second.queue_offset.get()
         ),
-        (167, 167, 1)
+        (188, 188, 1)
     );
     log.close().unwrap();
 
-    let hex = "000000a7daa320a73610a686000000030000000700000000000000000000000000000000000000000000018bcfe56800\
+    let hex = "000000bcdaa320a73610a686000000030000000700000000000000000000000000000000000000000000018bcfe56800\
                7f000001000004d2000001a2296f545b0a0b0c0d00002a9f0000000000000000000000000000000568656c6c6f09546f\
-               70696354657374003e4b455953016b31206b3202554e49515f4b45590130413042304330443030303032413946303030\
-               3030303030303030303030303102544147530154616741000000a5daa320a70000000000000003000000070000000000\
-               00000100000000000000a7000000300000018bcfe5680000000000000000000000000000000001000004d2000001a229\
-               6f5481fe80000000000000000000000000000100002a9f0000000000000000000000000000000009546f706963546573\
-               740029554e49515f4b4559013041304230433044303030303241394630303030303030303030303030303031";
+               7069635465737400534b455953016b31206b3202554e49515f4b45590130413042304330443030303032413946303030\
+               3030303030303030303030303102544147530154616741025f5f435243333223013235323939353232333102000000ba\
+               daa320a7000000000000000300000007000000000000000100000000000000bc000000300000018bcfe5680000000000\
+               000000000000000000000001000004d2000001a2296f5481fe80000000000000000000000000000100002a9f00000000\
+               00000000000000000000000009546f70696354657374003e554e49515f4b455901304130423043304430303030324139\
+               4630303030303030303030303030303031025f5f435243333223013739323438323937363002";
     let bytes = std::fs::read(folder.path().join("commitlog/00000000000000000000")).unwrap();
-    let written: String = bytes[..332]
+    let written: String = bytes[..374]
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect();
     assert_eq!(written, hex);
-    assert!(bytes[332..].iter().all(|byte| *byte == 0));
+    assert!(bytes[374..].iter().all(|byte| *byte == 0));
 }
 
 #[test]
@@ -97,8 +98,8 @@ fn records_are_adjacent_and_an_end_mark_follows_the_last_one_that_fits() {
     let results: Vec<_> = (0..10)
         .map(|_| append_one(&log, message("T", 0, &body, "")).unwrap())
         .collect();
-    // 5092 bytes each: three of them fit into a file of 16384 bytes.
-    let size = 91 + 5000 + 1;
+    // 5112 bytes each: three of them fit into a file of 16384 bytes.
+    let size = 91 + 5000 + 1 + SEAL_LEN;
     for (index, result) in results.iter().enumerate() {
         let expected = (index / 3 * 16_384 + index % 3 * size) as i64;
         assert_eq!(
@@ -136,7 +137,7 @@ fn records_are_adjacent_and_an_end_mark_follows_the_last_one_that_fits() {
 fn a_record_fits_if_exactly_the_end_mark_is_left() {
     let (_, disk) = simulated();
     let (log, _) = open(&small_config("/s"), &disk);
-    let body_len = |record: usize| record - 92;
+    let body_len = |record: usize| record - 92 - SEAL_LEN;
     let exact = vec![1; body_len(16_384 / 2 - 4)];
     let longer = vec![2; body_len(16_384 / 2 - 3)];
     for _ in 0..2 {
@@ -228,7 +229,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
         .iter()
         .map(|result| (result.physical_offset.get(), result.queue_offset.get()))
         .collect();
-    assert_eq!(places, [(16_384, 1), (19_476, 2), (22_568, 3), (25_660, 4)]);
+    assert_eq!(places, [(16_384, 1), (19_496, 2), (22_608, 3), (25_720, 4)]);
     assert!(
         results
             .iter()

@@ -2,15 +2,16 @@
 //! RocketMQ 4.9.8).
 
 use super::layout::{Layout, MessageError};
+use super::seal::Seal;
 use super::{MessageView, RecordRef};
 use crate::properties::Soundness;
 
 /// Whether [`check`] reads the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyBody {
-    /// Compare the body's checksum.
+    /// Compare the seal, or the body's checksum if there is no seal.
     Crc,
-    /// Do not read the body.
+    /// Compare no checksum, unless the properties look wrong.
     Skip,
 }
 
@@ -28,7 +29,8 @@ pub enum Verdict<'a> {
     Damaged {
         /// Bytes of the record.
         size: usize,
-        /// The record, as far as it can be read. `None` if a field that every reader needs is wrong.
+        /// The record, as far as it can be read. `None` if a field that every reader needs is wrong, or may be: see
+        /// [`Damage::Seal`].
         record: Option<RecordRef<'a>>,
         /// The first fault found.
         damage: Damage,
@@ -60,6 +62,9 @@ pub enum Damage {
     /// caller must decide whether the record is damaged. See [`Soundness`].
     #[error("the properties text is not sound: {0:?}")]
     Properties(Soundness),
+    /// The body is sound, but the seal does not match. Any other field may be wrong.
+    #[error("the record's checksum does not match: its head, topic or properties are damaged")]
+    Seal,
 }
 
 /// Checks the record at the start of `bytes`, which must contain everything up to the end of the readable part.
@@ -84,25 +89,37 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         raw: bytes.get(..size).unwrap_or_default(),
         layout,
     };
-    let damage = if verify_body == VerifyBody::Crc && !record.body_crc_holds() {
-        Some(Damage::BodyCrc {
-            stored: record.body_crc(),
-            computed: crate::crc::body_crc(record.body()),
-        })
-    } else if record.topic().as_bytes().contains(&0) {
-        Some(Damage::TopicZeroByte)
-    } else {
-        match record.properties().soundness() {
-            Soundness::Sound => None,
-            unsound => Some(Damage::Properties(unsound)),
-        }
+    let damage = match verify_body {
+        VerifyBody::Crc => match Seal::of(&record) {
+            Seal::Holds => None,
+            Seal::Broken => body_damage(&record).or(Some(Damage::Seal)),
+            Seal::Absent => body_damage(&record).or_else(|| text_damage(&record)),
+        },
+        VerifyBody::Skip => text_damage(&record).filter(|_| Seal::of(&record) != Seal::Holds),
     };
     match damage {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
-            record: Some(record),
+            record: (damage != Damage::Seal).then_some(record),
             damage,
         },
+    }
+}
+
+fn body_damage(record: &RecordRef<'_>) -> Option<Damage> {
+    (!record.body_crc_holds()).then(|| Damage::BodyCrc {
+        stored: record.body_crc(),
+        computed: crate::crc::body_crc(record.body()),
+    })
+}
+
+fn text_damage(record: &RecordRef<'_>) -> Option<Damage> {
+    if record.topic().as_bytes().contains(&0) {
+        return Some(Damage::TopicZeroByte);
+    }
+    match record.properties().soundness() {
+        Soundness::Sound => None,
+        unsound => Some(Damage::Properties(unsound)),
     }
 }

@@ -121,14 +121,19 @@ impl RecordFields<'_> {
 
     /// Writes the record to the start of `out` and returns its length. If it fails, nothing is written.
     pub fn encode_into(&self, out: &mut [u8]) -> Result<usize, EncodeError> {
-        let len = self.validate()?;
+        self.encode_with_gap(out, 0)
+    }
+
+    /// Leaves `gap` more bytes at the end of the properties for the caller to write.
+    pub(super) fn encode_with_gap(&self, out: &mut [u8], gap: usize) -> Result<usize, EncodeError> {
+        let len = self.validate()? + gap;
         let have = out.len();
         let Some(out) = out.get_mut(..len) else {
             return Err(EncodeError::Room { need: len, have });
         };
         let (head, head_len) = self.head(len);
         let joint = needs_separator(self.properties, self.appended_properties);
-        let properties_len = joined_len(self.properties, self.appended_properties);
+        let properties_len = joined_len(self.properties, self.appended_properties) + gap;
 
         // `validate` has checked the lengths, and all parts together have `len` bytes, so the cursor never runs out
         // of space.
@@ -143,7 +148,7 @@ impl RecordFields<'_> {
             out.put(&[PAIR_SEPARATOR]);
         }
         out.put(self.appended_properties);
-        debug_assert!(out.0.is_empty());
+        debug_assert_eq!(out.0.len(), gap);
         Ok(len)
     }
 

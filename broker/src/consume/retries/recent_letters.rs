@@ -14,7 +14,9 @@ use minimq_store::internal::Seam;
 use minimq_store::{AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::{Mutex, Refusal, rank};
-use crate::log::records::{first_topic, is_below_floor, local_log_offset, message_at, read_bytes};
+use crate::log::records::{
+    first_topic, is_below_floor, local_log_offset, message_at, read_bytes, sound_record,
+};
 
 use super::Retries;
 use super::dead_letters::is_open;
@@ -243,10 +245,9 @@ impl Retries {
     /// The letter that an entry stands for, if the log still has it.
     fn letter_of(&self, known: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
         let bytes = read_bytes(&self.store, known.place.clone())?;
-        let record = bytes.and_then(|bytes| MessageView::parse(bytes).ok());
+        let record = bytes.and_then(|bytes| sound_record(&self.store, known.place.start, bytes));
         Ok(record.filter(|letter| {
-            letter.body_crc_holds()
-                && letter.topic() == topic
+            letter.topic() == topic
                 && entry(letter) == *known
                 && !is_below_floor(&self.store, letter)
         }))

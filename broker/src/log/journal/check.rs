@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::{RecordRef, Verdict, VerifyBody, check};
 use minimq_store::StoreError;
 
 use super::gap::{Cause, Gap};
@@ -44,7 +44,8 @@ impl JournalCheck {
         let place = at..at + record.size() as i64;
         let last = self.last.replace(at);
         self.records += 1;
-        if !is_journal_record(record) || !record.body_crc_holds() {
+        let is_whole = matches!(check(record.raw(), VerifyBody::Crc), Verdict::Whole(_));
+        if !is_journal_record(record) || !is_whole {
             return self.gaps.push(Gap::of_record(&place, Cause::Damaged));
         }
         let Some(Record { head, .. }) = Record::of(record.body()) else {

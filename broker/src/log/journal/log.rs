@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
-use minimq_protocol::message::{MessageView, RecordRef};
+use minimq_protocol::message::{MessageView, RecordRef, SEAL_LEN};
 use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, transaction};
@@ -16,7 +16,7 @@ use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, Store
 
 use crate::base::{Mutex, Refusal, may_block};
 use crate::log::exports::Exports;
-use crate::log::records::{append_and_dispatch, own_message, read_bytes};
+use crate::log::records::{append_and_dispatch, own_message, read_bytes, sound_record};
 use crate::state::Change;
 
 use super::gap_notes::GapNotes;
@@ -25,7 +25,7 @@ use super::{Gap, Origin, first_half};
 /// The longest body of a record with more than one change.
 const LONGEST_BODY: usize = 256 << 10;
 /// More than a record takes beside its body, with the end mark of a file.
-pub(super) const OVERHEAD: usize = 128;
+pub(super) const OVERHEAD: usize = 128 + SEAL_LEN;
 /// Copies are looked for in this many bytes. A master names their progress within a tick; more can only follow if a broker without
 /// a journal went on with the log.
 const COPIES_WITHIN: i64 = 1 << 30;
@@ -310,10 +310,7 @@ impl JournalLog for StoreLog {
         let Some(bytes) = read_bytes(&self.store, place.clone())? else {
             return Ok(Body::Foreign);
         };
-        let Some(record) = MessageView::parse(bytes)
-            .ok()
-            .filter(MessageView::body_crc_holds)
-        else {
+        let Some(record) = sound_record(&self.store, place.start, bytes) else {
             return Ok(Body::Damaged);
         };
         // A producer's message has 0 there, or the offset of its half message.

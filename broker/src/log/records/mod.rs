@@ -104,6 +104,12 @@ pub(crate) fn read_bytes(store: &Store, place: Range<i64>) -> Result<Option<Byte
     })
 }
 
+/// The record in bytes that [`read_bytes`] has found at this offset, unless it is damaged.
+pub(crate) fn sound_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
+    let is_sound = minimq_store::internal::sound_len(&bytes, at, store.log().file_size()) > 0;
+    MessageView::parse(bytes).ok().filter(|_| is_sound)
+}
+
 /// Appends messages of the broker itself. Waits on this thread if the log has no room yet.
 pub(crate) fn append(
     store: &Store,

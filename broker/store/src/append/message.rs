@@ -1,15 +1,21 @@
 //! A message to append, and what is computed before the lock is taken.
 
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
-use minimq_protocol::crc::body_crc;
+use memchr::memmem::Finder;
+use minimq_protocol::crc::BodyHash;
 use minimq_protocol::message::{BLANK_LEN, MAX_TOPIC_LEN, RecordFields};
-use minimq_protocol::properties::{MAX_PROPERTIES_LEN, joined_len};
+use minimq_protocol::properties::{
+    MAX_PROPERTIES_LEN, Properties, PropertiesBuf, joined_len, name,
+};
 
 use crate::damage::is_torn;
 use crate::error::AppendError;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recent_records::Digest;
+
+static SEAL_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
 
 /// A message to append. Topic, queue, flags and properties must be final; the broker has already handled delays and
 /// transactions.
@@ -36,7 +42,7 @@ pub struct AppendMessage<'a> {
     pub prepared_transaction_offset: i64,
     /// Body as it is stored.
     pub body: &'a [u8],
-    /// Properties text.
+    /// Properties text. The store removes `__CRC32#` from it, and adds its own.
     pub properties: &'a [u8],
     /// More properties, appended with one separator: in a batch, those of the request.
     pub appended_properties: &'a [u8],
@@ -70,11 +76,15 @@ impl AppendResult {
 pub type AppendOutcome = Result<AppendResult, AppendError>;
 
 /// What was computed before the lock is taken.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Prepared {
     /// Length of the record; 0 if the message was refused.
     pub(crate) len: usize,
-    pub(crate) body_crc: i32,
+    /// The part of `len` that the seal takes.
+    pub(crate) seal_len: usize,
+    pub(crate) body_hash: BodyHash,
+    /// The properties to store, if those of the message have the seal of another record.
+    pub(crate) cleaned: Option<PropertiesBuf>,
     /// `None` if the message was refused, or if dispatch has to read the record itself (delayed messages).
     pub(crate) digest: Option<Digest>,
     pub(crate) refused: Option<AppendError>,
@@ -90,30 +100,55 @@ pub(crate) struct Limits {
 impl AppendMessage<'_> {
     /// Checks the message and computes what needs no lock.
     pub(crate) fn prepare(&self, limits: Limits) -> Prepared {
-        match self.check(limits) {
+        let cleaned = self.without_stale_seals();
+        let message = self.with_properties(cleaned.as_ref());
+        match message.check(limits) {
             Err(refused) => Prepared {
-                len: 0,
-                body_crc: 0,
-                digest: None,
                 refused: Some(refused),
+                ..Prepared::default()
             },
             Ok(len) => {
-                let body_crc = if self.body.is_empty() {
-                    0
-                } else {
-                    body_crc(self.body)
-                };
+                let seal_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
                 Prepared {
-                    len,
-                    body_crc,
-                    digest: Digest::of(self),
+                    len: len + seal_len,
+                    seal_len,
+                    body_hash: BodyHash::of(self.body),
+                    digest: Digest::of(&message),
+                    cleaned,
                     refused: None,
                 }
             }
         }
     }
 
-    /// Returns the length of the record, if the message can be stored.
+    /// An application that forwards a message sends its seal too. `None` if there is none, or if the message is to be refused.
+    fn without_stale_seals(&self) -> Option<PropertiesBuf> {
+        let texts = [self.properties, self.appended_properties];
+        let has_seal = texts.iter().any(|text| SEAL_FINDER.find(text).is_some());
+        if !has_seal || texts.into_iter().any(is_torn) {
+            return None;
+        }
+        let mut cleaned = PropertiesBuf::new();
+        for text in texts {
+            // Reading properties skips seals.
+            cleaned.extend(Properties::from_bytes(text), |_| true);
+        }
+        Some(cleaned)
+    }
+
+    /// The message with other properties, if there are any.
+    pub(crate) fn with_properties<'m>(
+        &'m self,
+        other: Option<&'m PropertiesBuf>,
+    ) -> AppendMessage<'m> {
+        other.map_or(*self, |other| AppendMessage {
+            properties: other.as_str().as_bytes(),
+            appended_properties: &[],
+            ..*self
+        })
+    }
+
+    /// Returns the length of the record without its seal, if the message can be stored.
     fn check(&self, limits: Limits) -> Result<usize, AppendError> {
         let (body, topic) = (self.body.len(), self.topic.len());
         if body > limits.max_message_size {

@@ -1,7 +1,7 @@
 //! Appends messages to the log (`CommitLog` of RocketMQ 4.9.8).
 //!
 //! Limits, lengths and body checksums are computed before the lock is taken ([`message`]). Under the lock, for at most
-//! 64 messages or 256 KiB, each message gets its queue offset, its record is written to its final place, and then the
+//! 64 messages or 256 KiB, each message gets its queue offset, its record is written to its final place and sealed, and then the
 //! published end is moved once. Nothing there waits for a disk: another thread prepares files and pages
 //! (`commit_log::preallocator`). If they are not ready, the caller gets a [`RoomTicket`] to wait with. There is no
 //! allocation per message or batch once the scratch memory has grown.
@@ -393,18 +393,18 @@ impl Appender {
             return Placed::NoRoom;
         };
         for (message, prepared) in messages.iter().zip(prepared.iter()) {
+            let message = &message.with_properties(prepared.cleaned.as_ref());
             let physical_offset = current.at();
             let next = queues.next(message.topic, message.queue_id);
             let in_queue = has_number(message.sys_flag);
             let queue_offset = if in_queue { *next } else { 0 };
-            let mut fields = message.fields(prepared.body_crc);
+            let mut fields = message.fields(prepared.body_hash.crc());
             fields.queue_offset = queue_offset;
             fields.physical_offset = physical_offset;
             fields.store_timestamp = now;
-            let written = current
-                .writer
-                .next(prepared.len)
-                .map(|memory| fields.encode_into(memory));
+            let written = current.writer.next(prepared.len).map(|memory| {
+                fields.encode_sealed_into(memory, prepared.seal_len, prepared.body_hash)
+            });
             // Lengths were checked before the lock was taken, and room was checked just now.
             debug_assert!(
                 matches!(written, Some(Ok(written)) if written == prepared.len),

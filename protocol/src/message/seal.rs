@@ -1,0 +1,158 @@
+//! The seal: a checksum over a whole record, in the form of RocketMQ 5 (`enabledAppendPropCRC`).
+//!
+//! It is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten digits with the lowest first, 0x02. The number is the CRC-32 of
+//! all bytes before these 20, without its highest bit.
+//!
+//! Brokers that know no seals copy one into other records, where it is stale. They drop the last 0x02 or add properties after it,
+//! so it does not count there. For the one exception, see [`WAITING_MARK`].
+
+use crc32fast::Hasher;
+
+use super::layout::body_at;
+use super::{EncodeError, RecordFields, RecordRef};
+use crate::crc::{BodyHash, CRC_BITS};
+use crate::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC};
+use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
+
+/// Bytes of a seal, without the separators before it.
+pub const SEAL_LEN: usize = 20;
+const START: &[u8] = b"__CRC32#\x01";
+const DIGITS: usize = 10;
+/// Bytes of a seal that are always the same.
+const FRAME_LEN: usize = SEAL_LEN - DIGITS;
+
+/// Comes before the seal of a delayed, timed or half message. Readers of properties skip such empty pairs.
+///
+/// mini-MQ up to 0.1.4 copies the properties of these messages byte for byte when their wait ends. So a seal with this mark is stale
+/// in a record that is delivered or given up. With one separator less, a flipped bit could make the mark.
+const WAITING_MARK: [u8; 3] = [PAIR_SEPARATOR; 3];
+/// Room that a waiting message must have left after its seal. When 0.1.4 moves one to the end of the log, it adds a property.
+/// Without room for that, the stale seal would stay last.
+const ROOM_TO_MOVE: usize = 32;
+
+/// Up to this length, hashing a body again is faster than combining its hash with that of the head.
+const MAX_REHASHED_BODY: usize = 4096;
+
+/// What the seal says about a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Seal {
+    Holds,
+    Broken,
+    /// There is none, or that of another record.
+    Absent,
+}
+
+impl Seal {
+    pub(super) fn of(record: &RecordRef<'_>) -> Self {
+        let Some((before, found)) = record.stored_properties().split_last_chunk() else {
+            return Self::Absent;
+        };
+        let frame = matching_frame_bytes(found);
+        if frame < FRAME_LEN / 2 {
+            return Self::Absent;
+        }
+        let covered = record.raw().get(..record.size() - SEAL_LEN);
+        let expected = text(crc32fast::hash(covered.unwrap_or_default()));
+        let is_stale = || {
+            before.ends_with(&WAITING_MARK)
+                && (record.properties().get(name::REAL_TOPIC) == Some(record.topic())
+                    || record.topic() == TRANS_CHECK_MAX_TIME_TOPIC)
+        };
+        if *found == expected {
+            Self::Holds
+        } else if digits(found) == digits(&expected) || frame == FRAME_LEN && !is_stale() {
+            // Either half of a seal shows that there is one.
+            Self::Broken
+        } else {
+            Self::Absent
+        }
+    }
+}
+
+/// A properties text without the seal at its end, and without the separators before that.
+pub(super) fn without_seal(properties: &[u8]) -> &[u8] {
+    match properties.split_last_chunk::<SEAL_LEN>() {
+        Some((mut before, seal @ [.., PAIR_SEPARATOR])) if seal.starts_with(START) => {
+            while let [rest @ .., PAIR_SEPARATOR] = before {
+                before = rest;
+            }
+            before
+        }
+        _ => properties,
+    }
+}
+
+fn matching_frame_bytes(seal: &[u8; SEAL_LEN]) -> usize {
+    let start = seal.iter().zip(START);
+    start.filter(|(found, expected)| found == expected).count()
+        + usize::from(seal.ends_with(&[PAIR_SEPARATOR]))
+}
+
+fn digits(seal: &[u8; SEAL_LEN]) -> &[u8] {
+    seal.get(START.len()..SEAL_LEN - 1).unwrap_or_default()
+}
+
+fn text(crc: u32) -> [u8; SEAL_LEN] {
+    let mut seal = [PAIR_SEPARATOR; SEAL_LEN];
+    let (start, rest) = seal.split_at_mut(START.len());
+    start.copy_from_slice(START);
+    let mut number = crc & CRC_BITS;
+    for digit in rest.iter_mut().take(DIGITS) {
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
+    }
+    seal
+}
+
+impl RecordFields<'_> {
+    /// How many bytes a seal and its separators add. 0 if the properties, or a record of `max_len` bytes, have no room for them.
+    #[must_use]
+    pub fn seal_len(&self, max_len: usize) -> usize {
+        let last = self.appended_properties.last().or(self.properties.last());
+        let (separators, spare) = match self.topic {
+            SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => (WAITING_MARK.len(), ROOM_TO_MOVE),
+            _ if last.is_none_or(|last| *last == PAIR_SEPARATOR) => (0, 0),
+            _ => (1, 0),
+        };
+        let len = separators + SEAL_LEN;
+        let properties_len = joined_len(self.properties, self.appended_properties);
+        let has_room = properties_len + len + spare <= MAX_PROPERTIES_LEN
+            && self.encoded_len() + len + spare <= max_len;
+        if has_room { len } else { 0 }
+    }
+
+    /// As [`encode_into`](Self::encode_into), and writes the seal last. `seal_len` must come from [`Self::seal_len`],
+    /// and `body` must be the hash of this record's body.
+    pub fn encode_sealed_into(
+        &self,
+        out: &mut [u8],
+        seal_len: usize,
+        body: BodyHash,
+    ) -> Result<usize, EncodeError> {
+        let len = self.encode_with_gap(out, seal_len)?;
+        let record = out.get_mut(..len).unwrap_or_default();
+        if let Some(separators) = seal_len.checked_sub(SEAL_LEN)
+            && let Some((covered, seal)) = record.split_last_chunk_mut()
+        {
+            for byte in covered.iter_mut().rev().take(separators) {
+                *byte = PAIR_SEPARATOR;
+            }
+            *seal = text(self.crc_of(covered, body));
+        }
+        Ok(len)
+    }
+
+    /// The CRC-32 of these fields as they are encoded in `covered`. A long body is not read, since the caller holds a lock.
+    fn crc_of(&self, covered: &[u8], body: BodyHash) -> u32 {
+        let body_len = self.body.len();
+        if body_len <= MAX_REHASHED_BODY {
+            return crc32fast::hash(covered);
+        }
+        let body_at = body_at(self.written_sys_flag());
+        let mut hasher = Hasher::new();
+        hasher.update(covered.get(..body_at).unwrap_or_default());
+        hasher.combine(&Hasher::new_with_initial_len(body.0, body_len as u64));
+        hasher.update(covered.get(body_at + body_len..).unwrap_or_default());
+        hasher.finalize()
+    }
+}
