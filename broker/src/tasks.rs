@@ -205,6 +205,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
             if !hides {
                 broker.store.log_store().forget_shown()?;
             }
+            broker.replication.limit_wait_for_offers()?;
             broker.replication.save_in_sync_set()
         })
         .await;

@@ -180,6 +180,9 @@ pub(crate) trait Peers: Send + Sync {
     /// The epoch of the last record in another broker's log, if it tells one.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
+    /// The parts of another broker's log that it has given up.
+    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
+
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
 }

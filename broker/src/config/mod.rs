@@ -172,9 +172,12 @@ impl BrokerConfig {
     /// Whether this is a master that gets the end of its log back from its slaves after a power cut.
     pub(crate) fn restores_from_slaves(&self) -> bool {
         let keys = &self.store;
-        !keys.enable_controller_mode
-            && keys.broker_role == BrokerRole::SyncMaster
-            && keys.min_in_sync_replicas > 1
+        !keys.enable_controller_mode && keys.broker_role == BrokerRole::SyncMaster
+    }
+
+    /// Whether it waits for that without a time limit, since it would take no messages alone anyway.
+    pub(crate) fn insists_on_restore(&self) -> bool {
+        self.restores_from_slaves() && self.store.min_in_sync_replicas > 1
     }
 
     /// The store's settings.

@@ -4,31 +4,28 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
+use minimq_store::commit_log::scanner::LONGEST_RECORD;
+use minimq_store::internal::DamageState;
 use minimq_store::{
-    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, StoreError,
-    internal, whole_len,
+    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaError, StoreError, internal, whole_len,
 };
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::base::LogStream;
-use crate::base::SHORT_LEASE;
+use crate::base::{LogStream, SHORT_LEASE, Target};
 use crate::log::journal::Gap;
 use crate::log::records::wait_for_room;
 
-use super::comparison::Comparison;
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::plain::{BadBlock, Blocks, Part};
 use super::range::{CopyStart, LogMismatch, Range};
 use super::users::{ReceiveError, UserReceiver};
-use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log};
+use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
 
-/// No record is longer than this.
-const LONGEST_RECORD: usize = 20 << 20;
 /// How long connecting to the master, or its answer to a request, may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval of the progress messages in the broker's log while the slave catches up.
@@ -65,12 +62,7 @@ pub(super) enum CopyError {
     NothingSent(i64),
     #[error("this slave deleted its log at offset {0} before it was compared with the master's")]
     Deleted(i64),
-    #[error("the {len} bytes after offset {at} contain no complete record")]
-    NoRecord { at: i64, len: usize },
-    #[error(
-        "{0}. If this lasts, its log has a hole that no member can fill: see `mqadmin damagedRecords`. This slave gets past it when \
-         retention has deleted that file there"
-    )]
+    #[error("{0}. If this lasts, its log is damaged there and waits for a copy: see its health")]
     Hole(ReplicaError),
     #[error(transparent)]
     Mismatch(#[from] LogMismatch),
@@ -184,6 +176,14 @@ impl Protocol {
     }
 }
 
+/// A damaged part of the master's log, which the slave copies as it is. Padding would look sound, and could displace a real copy.
+#[derive(Clone, Copy)]
+struct Hole {
+    end: i64,
+    /// How the slave lists it.
+    state: DamageState,
+}
+
 pub(super) struct LogCopy<'b> {
     ha: &'b Replication,
     start: CopyStart,
@@ -208,7 +208,8 @@ pub(super) struct LogCopy<'b> {
     last_ack: (i64, Instant),
     /// The end that the last progress message named, and when it was logged.
     last_progress: (i64, Instant),
-    comparison: Comparison,
+    /// The last hole of the master's log that was met.
+    hole: Option<Hole>,
     is_compared: bool,
     has_caught_up: bool,
     /// The master knows [`Frame::Leave`], and has not got it yet.
@@ -252,7 +253,7 @@ impl<'b> LogCopy<'b> {
             heartbeats: 0,
             last_ack: (start.from, now),
             last_progress: (start.own.end, now),
-            comparison: Comparison::EqualSoFar,
+            hole: None,
             is_compared: false,
             has_caught_up: false,
         }
@@ -426,12 +427,17 @@ impl<'b> LogCopy<'b> {
         self.heartbeats = 0;
         while self.at < own_end && !bytes.is_empty() {
             let most = (own_end - self.at).min(bytes.len() as i64);
-            let own = read_log(self.ha.store.log(), self.at, most).await?;
+            let own = read_log_or_zeros(self.ha.store.log(), self.at, most).await?;
             let own = own.ok_or(CopyError::Deleted(self.at))?;
             let theirs = bytes.split_to(own.len());
-            self.comparison
-                .advance(&self.ha.store, &self.start, self.at, &own, &theirs)
-                .await?;
+            match self.start.compare(self.at, &own, &theirs) {
+                // Each member checks and repairs its own log, so a sound copy is never replaced.
+                Err(LogMismatch::Damaged(at)) => {
+                    let store = self.ha.store.clone();
+                    blocking(move || internal::find_damage(&store, at..own_end)).await?;
+                }
+                outcome => outcome?,
+            }
             self.at += own.len() as i64;
         }
         self.at += bytes.len() as i64;
@@ -449,82 +455,108 @@ impl<'b> LogCopy<'b> {
         }
     }
 
-    /// Appends the whole records among the received bytes.
+    /// The log offset of the first received byte that is not appended yet.
+    fn partial_at(&self) -> i64 {
+        self.at - self.partial.len() as i64
+    }
+
+    /// Appends the whole records among the received bytes, and the master's holes between them.
     async fn append(&mut self) -> Result<(), CopyError> {
-        let whole = whole_len(&self.partial);
-        if whole == 0 {
-            let len = self.partial.len();
-            return if len > LONGEST_RECORD {
-                Err(CopyError::NoRecord {
-                    at: self.ha.store.log().max_offset().get(),
-                    len,
-                })
-            } else {
-                Ok(())
-            };
-        }
-        let begin = self.at - self.partial.len() as i64;
-        let records = self.partial.split_to(whole);
-        let _growing = self.ha.master.growing.lock().await;
         let log = self.ha.store.log();
-        let log_store = self.ha.store.log_store();
-        // Offset and length of a record that is damaged in the master's own log.
-        let mut damaged = None;
-        loop {
-            // An empty log begins where the master's does.
-            let is_empty = Range::of(log).is_empty();
-            let end = if is_empty {
-                PhysicalOffset(begin)
-            } else {
-                log.max_offset()
-            };
-            let at = |offset: i64| usize::try_from(offset - begin).unwrap_or(0);
-            let until = damaged.map_or(records.len(), |(offset, _)| at(offset));
-            let good = records.get(at(end.get())..until).unwrap_or_default();
-            let appended = match damaged {
-                Some((_, len)) if good.is_empty() => {
-                    let record = records.get(until..until + len).unwrap_or_default();
-                    match log_store
-                        .append_replica(end, record)
-                        .map_err(ReplicaError::from)?
-                    {
-                        ReplicaAppended::Waiting(ticket) => Appended::Waiting(ticket),
-                        _ => Appended::All,
-                    }
-                }
-                _ => match log_store.append_records(end, good) {
-                    Err(ReplicaError::Damaged { at, size, reason }) => {
-                        if !self.ha.master.has_damaged(at.get()) {
-                            // The network may have damaged it: the slave connects again and requests it once more.
-                            return Err(ReplicaError::Damaged { at, size, reason }.into());
-                        }
-                        tracing::error!(
-                            "the record at offset {at} is damaged in the master's log too ({reason}): copied as it is"
-                        );
-                        // Readers do not check a record that is still in memory.
-                        let bytes = &records[(at.get() - begin) as usize..][..size];
-                        internal::list_as_damaged(&self.ha.store, at, bytes, reason);
-                        damaged = Some((at.get(), size));
-                        continue;
-                    }
-                    // An earlier attempt has fixed where this log begins, and the master has deleted that part since.
-                    Err(ReplicaError::WrongPlace { at, end })
-                        if is_empty && at.get() % log.file_size() == 0 =>
-                    {
-                        let (first, end) = (at.get(), end.get());
-                        return Err(LogMismatch::Deleted { first, end }.into());
-                    }
-                    Err(hole @ ReplicaError::NoRecord { .. }) => return Err(CopyError::Hole(hole)),
-                    appended => appended?,
+        while !self.partial.is_empty() {
+            let at = PhysicalOffset(self.partial_at());
+            if let Some(hole) = self.hole.filter(|hole| at.get() < hole.end) {
+                let end = self.at.min(hole.end).min(log.next_file_start(at).get());
+                self.append_until(end, Some(hole)).await?;
+                let store = self.ha.store.clone();
+                blocking(move || store.log_store().damage().save()).await?;
+                continue;
+            }
+            let fault = match whole_len(&self.partial) {
+                0 if self.may_complete_record() => break,
+                0 => ReplicaError::CutShort { at },
+                whole => match self.append_until(at.get() + whole as i64, None).await {
+                    Err(CopyError::Append(
+                        fault @ (ReplicaError::Damaged { .. }
+                        | ReplicaError::NoRecord { .. }
+                        | ReplicaError::FileSize { .. }),
+                    )) => fault,
+                    appended => return appended,
                 },
             };
-            match appended {
-                Appended::Waiting(ticket) => wait_for_room(&self.ha.store, ticket).await,
-                Appended::All if at(log.max_offset().get()) >= records.len() => return Ok(()),
-                Appended::All if good.is_empty() => damaged = None,
-                Appended::All => {}
+            match internal::sound_len(&self.partial, at.get(), log.file_size()) {
+                0 => self.hole = Some(self.hole_at(at.get(), fault).await?),
+                sound => self.append_until(at.get() + sound as i64, None).await?,
             }
         }
+        Ok(())
+    }
+
+    /// A damaged size can promise bytes that never come.
+    fn may_complete_record(&self) -> bool {
+        self.partial.len() <= LONGEST_RECORD && self.heartbeats <= 1
+    }
+
+    /// Fails unless the bytes at `at` are damaged for good. The slave then connects again, which makes its master check and repair them.
+    async fn hole_at(&self, at: i64, fault: ReplicaError) -> Result<Hole, CopyError> {
+        let given_up = match (&self.protocol, self.ha.master.places()) {
+            (Protocol::Frames { .. }, Some(master)) => {
+                let answer = self
+                    .ha
+                    .peers
+                    .damaged_parts(Target::new(&master.clients, TIMEOUT));
+                answer.await.unwrap_or_default()
+            }
+            _ => Vec::new(),
+        };
+        let hole = match (given_up.iter().find(|part| part.contains(&at)), fault) {
+            (Some(part), _) => Hole {
+                end: part.end,
+                state: DamageState::GivenUp,
+            },
+            // The set needs this slave more than one record, which the slave tries again after a restart.
+            (None, ReplicaError::Damaged { size, .. }) if self.ha.master.has_damaged(at) => Hole {
+                end: at + size as i64,
+                state: DamageState::Skipped,
+            },
+            (None, fault @ ReplicaError::FileSize { .. }) => return Err(fault.into()),
+            (None, fault) => return Err(CopyError::Hole(fault)),
+        };
+        tracing::error!(
+            "the master's log is damaged from offset {at} to {}: copied as it is",
+            hole.end
+        );
+        Ok(hole)
+    }
+
+    /// Appends the received bytes up to the log offset `end`: whole records, or a stretch of a hole in one file.
+    async fn append_until(&mut self, end: i64, hole: Option<Hole>) -> Result<(), CopyError> {
+        let _growing = self.ha.master.growing.lock().await;
+        let store = &self.ha.store;
+        let log = store.log();
+        while self.partial_at() < end {
+            let at = PhysicalOffset(self.partial_at());
+            let bytes = &self.partial[..(end - at.get()) as usize];
+            let appended = match hole {
+                Some(hole) => internal::append_hole(store, at, bytes, hole.state),
+                None => store.log_store().append_records(at, bytes),
+            };
+            match appended {
+                Ok(Appended::All) => {}
+                Ok(Appended::Waiting(ticket)) => wait_for_room(store, ticket).await,
+                // An earlier attempt has fixed where this empty log begins, and the master has deleted that part since.
+                Err(ReplicaError::WrongPlace { at, end })
+                    if Range::of(log).is_empty() && at.get() % log.file_size() == 0 =>
+                {
+                    let (first, end) = (at.get(), end.get());
+                    return Err(LogMismatch::Deleted { first, end }.into());
+                }
+                Err(error) => return Err(error.into()),
+            }
+            self.partial
+                .advance((log.max_offset().get() - at.get()) as usize);
+        }
+        Ok(())
     }
 
     /// Writes progress to the broker's log until the slave has everything that the master had when the slave connected.

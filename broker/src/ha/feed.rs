@@ -26,10 +26,11 @@ use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
 use super::join::JoinError;
 use super::plain::{BadOffset, LogState, Offsets};
-use super::restore::Offers;
 use super::slave_access::{may_copy, withdrawn};
 use super::users::UserSender;
-use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log};
+use super::{
+    CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
+};
 
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
 /// later than those of the master.
@@ -110,19 +111,14 @@ impl Replication {
         listener: &Listener,
         tls: Option<Arc<Acceptor>>,
     ) -> Infallible {
-        let offers = Arc::<Offers>::default();
         let mut unidentified = UnidentifiedConnections::default();
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let opening = open_connection(stream, tls.clone(), self.receive_limit());
-                    self.tasks.spawn(self.clone().feed(
-                        opening,
-                        peer,
-                        offers.clone(),
-                        unidentified.add(),
-                    ));
+                    self.tasks
+                        .spawn(self.clone().feed(opening, peer, unidentified.add()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept the connection of a slave");
@@ -137,7 +133,6 @@ impl Replication {
         self: Arc<Self>,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
         peer: SocketAddr,
-        offers: Arc<Offers>,
         eviction: EvictionToken,
     ) {
         let evicted = CancellationToken::clone(&eviction);
@@ -145,7 +140,7 @@ impl Replication {
             biased;
             () = evicted.cancelled() => return,
             () = self.slaves.ended.cancelled() => return,
-            ended = self.serve_slave(stream, peer, &offers, eviction) => ended,
+            ended = self.serve_slave(stream, peer, eviction) => ended,
         };
         if self.role.is_quick {
             // Sends still wait for this slave until the name servers have removed it.
@@ -183,7 +178,6 @@ impl Replication {
         &self,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
         peer: SocketAddr,
-        offers: &Offers,
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
         // Taken before the role is checked, so that it fires for every connection that a master has admitted.
@@ -202,7 +196,7 @@ impl Replication {
                 match self.admit(peer, connection, frames).await {
                     Err(restores @ JoinError::MasterRestores) => {
                         drop(eviction);
-                        if let Err(error) = self.restore(stream, offers).await {
+                        if let Err(error) = self.restore(stream).await {
                             tracing::error!(
                                 "cannot copy the end of the log back from a slave after a power cut: {error}. Trying again; with \
                                  minInSyncReplicas=1 this master goes on without these messages"
@@ -329,7 +323,11 @@ impl Replication {
         let mut is_catching_up = true;
         loop {
             if log.max_offset().get() > at {
-                let Some(bytes) = read_log(log, at, CHUNK_LEN).await? else {
+                let read = match framed {
+                    true => read_log_or_zeros(log, at, CHUNK_LEN).await?,
+                    false => read_log(log, at, CHUNK_LEN).await?,
+                };
+                let Some(bytes) = read else {
                     let requested = at;
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_store::commit_log::scanner::{LogScanner, Step};
+use minimq_store::internal::{Aside, cut_log};
 use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::base::{Refusal, Target, in_thread, may_block};
+use crate::config::BrokerRole;
 use crate::log::journal::Gap;
 
 use super::copy::{CopyError, LogCopy, TIMEOUT};
@@ -39,7 +41,13 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 /// The start of the record that contains the byte at `at`.
 fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
-    let mut scanner = LogScanner::over(log.clone(), at - at.rem_euclid(log.file_size()));
+    let holes = store.log_store().damage().ranges();
+    let after_holes = holes
+        .iter()
+        .map(|hole| hole.to.get())
+        .rfind(|end| *end <= at);
+    let file_start = at - at.rem_euclid(log.file_size());
+    let mut scanner = LogScanner::over(log.clone(), file_start.max(after_holes.unwrap_or(0)));
     loop {
         let next = match scanner.step(at)? {
             Step::Record(_) | Step::EndOfFile => continue,
@@ -52,28 +60,18 @@ fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
 }
 
 /// Cuts what the master lacks. Refuses to remove the whole log, or more than `most` bytes.
-fn cut_other_records(store: &Store, at: i64, most: i64) -> Result<(), CopyError> {
+fn cut_other_records(store: &Store, at: i64, most: i64, aside: Aside) -> Result<(), CopyError> {
     let log = store.log();
     let point = record_start(store, at)?;
     let len = log.max_offset().get() - point;
     if point <= log.min_offset().get() || len > most {
         return Err(LogMismatch::TooMuch { at: point, len }.into());
     }
-    cut_at_next_start(store, point)
-}
-
-/// Cuts what has to be copied again. Until then the slave lacks messages that it has acknowledged, which an election must know.
-fn cut_damaged_records(store: &Store, at: i64) -> Result<(), CopyError> {
-    store.log_store().update_epochs(|own| own.intact = false)?;
-    cut_at_next_start(store, record_start(store, at)?)
-}
-
-fn cut_at_next_start(store: &Store, point: i64) -> Result<(), CopyError> {
-    let kept = store.log_store().cut(PhysicalOffset(point))?;
+    let kept = cut_log(store, PhysicalOffset(point), aside)?;
     let kept = kept.unwrap_or_default();
     tracing::warn!(
-        "the log of this slave differs from its master's from offset {point} on: the master has lost these messages, or they are \
-         damaged here. The slave keeps them in {}, removes them from its log and restarts",
+        "the log of this slave differs from its master's from offset {point} on: the master has lost these messages. \
+         The slave keeps them in {}, removes them from its log and restarts",
         kept.display()
     );
     Ok(())
@@ -122,6 +120,7 @@ impl Replication {
             failing: (Instant::now(), false),
             begun: Instant::now(),
             has_connected: false,
+            lost_by_master: Aside::Plain,
         };
         follower.run().await
     }
@@ -184,6 +183,8 @@ struct Follower<'b> {
     begun: Instant,
     /// Whether the present attempt has got as far as the master's log.
     has_connected: bool,
+    /// How messages are put aside that the present master has lost.
+    lost_by_master: Aside,
 }
 
 impl Follower<'_> {
@@ -301,6 +302,7 @@ impl Follower<'_> {
         let own = Range::of(self.ha.store.log());
         let (start, master_end) = match &master_log {
             Some(master_log) => {
+                self.lost_by_master = self.kind_of_loss(master_log);
                 let part = self.ha.store.log_store().epochs();
                 let epochs = part.map_or_else(Vec::new, |part| part.epochs);
                 let start = CopyStart::by_epochs(own, &epochs, master_log, self.compared);
@@ -339,6 +341,24 @@ impl Follower<'_> {
         Err(ended)
     }
 
+    /// A `SYNC_MASTER` that has gone on alone after a power cut has lost messages that it had acknowledged as safe.
+    fn kind_of_loss(&self, master: &MasterLog) -> Aside {
+        let log_store = self.ha.store.log_store();
+        let is_same_master = !self.ha.role.is_elected()
+            && log_store
+                .epochs()
+                .is_some_and(|own| !own.is_outdated_by(master.newest_epoch));
+        let may_go_on_alone = self.ha.config.get().store.min_in_sync_replicas <= 1;
+        match master.journaling_role {
+            Some(BrokerRole::SyncMaster)
+                if is_same_master && may_go_on_alone && !log_store.is_sync_flush() =>
+            {
+                Aside::Stranded
+            }
+            _ => Aside::Plain,
+        }
+    }
+
     /// Notes what kind of master this is. If it writes a journal, the tables come from the log from now on.
     async fn learn_of(&self, master: &Places, log: Option<&MasterLog>) -> Result<(), CopyError> {
         let checks = log.is_some_and(|log| log.terms.checks_forwarded);
@@ -362,18 +382,18 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
-        if let (
-            Some(users),
-            LogMismatch::Differs(at) | LogMismatch::Damaged(at) | LogMismatch::Lost(at),
-        ) = (&self.ha.users, &mismatch)
+        if let (Some(users), LogMismatch::Differs(at) | LogMismatch::Lost(at)) =
+            (&self.ha.users, &mismatch)
         {
             may_block(|| users.log_is_lost_from(*at));
         }
         let store = self.ha.store.clone();
+        let aside = self.lost_by_master;
         let cut = move || match mismatch {
-            LogMismatch::Differs(at) => cut_other_records(&store, at, store.log().file_size()),
-            LogMismatch::Lost(at) => cut_other_records(&store, at, i64::MAX),
-            LogMismatch::Damaged(at) => cut_damaged_records(&store, at),
+            LogMismatch::Differs(at) => {
+                cut_other_records(&store, at, store.log().file_size(), Aside::Plain)
+            }
+            LogMismatch::Lost(at) => cut_other_records(&store, at, i64::MAX, aside),
             LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
                     "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \

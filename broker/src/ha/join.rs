@@ -172,7 +172,9 @@ impl Replication {
         }
         if self.log.must_restore() {
             let is_it = |member: &Member| member.store_id == join.member.store_id;
-            if part.in_sync.is_empty() || part.in_sync.iter().any(is_it) {
+            let takes_any_offer =
+                part.in_sync.is_empty() || !self.config.get().insists_on_restore();
+            if takes_any_offer || part.in_sync.iter().any(is_it) {
                 return Err(JoinError::MasterRestores);
             }
             let ids: Vec<_> = part.in_sync.iter().map(|member| member.broker_id).collect();

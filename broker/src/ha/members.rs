@@ -1,5 +1,5 @@
-//! Asks the other members of the set for a sound copy of a damaged part of the log. All members have the same bytes at the same
-//! offsets, except for an end that was never confirmed.
+//! Decides what becomes of a damaged part of the log, at a start and later: it is copied from another member of the set, waited for,
+//! or given up. All members have the same bytes at the same offsets, except for an end that was never confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,11 +9,14 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::code::response;
 use minimq_protocol::header::LONGEST_LOG_READ;
-use minimq_store::Store;
-use minimq_store::internal::{Patch, first_sound_run, next_sound_record};
+use minimq_store::internal::{
+    DamageState, DamagedPart, Patch, first_sound_run, next_sound_record, sound_len,
+};
+use minimq_store::{Store, StoreError};
 
 use crate::base::{MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
+use crate::log::damage::waits_for_copy;
 use crate::log::records::read_bytes;
 
 use super::promotion::members_of_set;
@@ -27,20 +30,19 @@ const HEAD_LEN: i64 = 64;
 /// Records at these distances after a part are compared. The nearer ones may be damaged in the other log, and the others missing.
 const DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 
-/// What the members have of a damaged part.
-pub(crate) enum Search {
-    Found(SoundCopy),
-    /// No member has a sound copy, or the operator does not want to wait for one.
-    Lost,
-    /// A member that has not answered may have one.
-    Undecided,
+/// What to do about a damaged part.
+pub(crate) enum Remedy {
+    Copy(SoundCopy),
+    /// With what an operator has to know.
+    Wait(String),
+    GiveUp,
 }
 
 /// Sound records for a damaged part, or for a stretch of it.
 pub(crate) struct SoundCopy {
     pub(crate) patch: Patch,
-    /// The broker that has sent them.
-    pub(crate) address: String,
+    /// The broker that has sent them; `None`: this log has them again.
+    address: Option<String>,
 }
 
 impl std::fmt::Display for SoundCopy {
@@ -48,10 +50,22 @@ impl std::fmt::Display for SoundCopy {
         let Range { start, end } = self.patch.place();
         write!(
             formatter,
-            "the log was damaged from offset {start} to {end}: that part is copied from the broker at {}",
-            self.address
-        )
+            "the log was damaged from offset {start} to {end}: "
+        )?;
+        match &self.address {
+            Some(address) => write!(
+                formatter,
+                "that part is copied from the broker at {address}"
+            ),
+            None => write!(formatter, "that part is sound now"),
+        }
     }
+}
+
+/// What the members have of a part.
+struct Answers {
+    best: Option<SoundCopy>,
+    without_copy: BTreeSet<String>,
 }
 
 /// The brokers that may have the same log.
@@ -103,6 +117,16 @@ impl<'a> Members<'a> {
         own_address: Option<&str>,
         last_master: Option<String>,
     ) -> Self {
+        if store.log_store().epochs().is_none() && !keys.is_slave() {
+            // It has never had a replica.
+            return Self {
+                keys,
+                peers,
+                store,
+                addresses: BTreeSet::new(),
+                witnesses: Some(BTreeSet::new()),
+            };
+        }
         let routes = members_of_set(peers, keys).await;
         let all = if keys.store.enable_controller_mode {
             elected_members(keys, peers).await
@@ -134,17 +158,47 @@ impl<'a> Members<'a> {
         self.addresses = answers.into_iter().flatten().collect();
     }
 
-    /// Finds the longest sound copy of a part that begins at a record. The part may lie beyond the end of this broker's log.
-    pub(crate) async fn search(&mut self, part: &Range<i64>) -> Search {
-        self.search_where(part, |_| true).await
+    pub(crate) async fn decide(&mut self, part: &DamagedPart) -> Remedy {
+        let place = part.place();
+        // A read error may have passed, or the running broker has written a copy for this start.
+        if let Some(own) = may_block(|| own_copy(self.store, &place)) {
+            return Remedy::Copy(own);
+        }
+        let wanted = match part.state {
+            // Recovery has not seen where the damage ends, so a member may have more.
+            DamageState::LostEnd => place.start..place.start + LONGEST_COPY,
+            _ => place.clone(),
+        };
+        let answers = self.search(&wanted).await;
+        if let Some(copy) = answers.best {
+            return Remedy::Copy(copy);
+        }
+        if self.keys.store.skip_damaged_records {
+            return Remedy::GiveUp;
+        }
+        if !self
+            .witnesses
+            .as_ref()
+            .is_some_and(|all| all.is_subset(&answers.without_copy))
+        {
+            return Remedy::Wait(waits_for_copy(&place));
+        }
+        match may_block(|| own_bytes(self.store, first_stretch(&place))) {
+            Err(error) if part.state == DamageState::Waiting => Remedy::Wait(format!(
+                "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the disk. If the \
+                 error lasts, set skipDamagedRecords=true, which gives up these messages",
+                place.start, place.end
+            )),
+            _ => Remedy::GiveUp,
+        }
     }
 
-    /// As [`Self::search`], for a caller that can tell damage which no checksum covers.
-    pub(crate) async fn search_where(
-        &mut self,
-        part: &Range<i64>,
-        is_usable: impl Fn(&Patch) -> bool,
-    ) -> Search {
+    /// The longest sound copy of a part that begins at a record. The part may lie beyond the end of this broker's log.
+    pub(crate) async fn copy_of(&mut self, part: &Range<i64>) -> Option<SoundCopy> {
+        self.search(part).await.best
+    }
+
+    async fn search(&mut self, part: &Range<i64>) -> Answers {
         let mut best: Option<SoundCopy> = None;
         let mut without_copy = BTreeSet::new();
         for address in self.addresses.clone() {
@@ -152,10 +206,12 @@ impl<'a> Members<'a> {
             if best_len as i64 == part.end - part.start {
                 break;
             }
-            let answer = self.ask(&address, part).await;
-            match answer.map(|patch| patch.filter(&is_usable)) {
+            match self.ask(&address, part).await {
                 Ok(Some(patch)) if patch.bytes.len() > best_len => {
-                    best = Some(SoundCopy { patch, address })
+                    best = Some(SoundCopy {
+                        patch,
+                        address: Some(address),
+                    })
                 }
                 Ok(Some(_)) => {}
                 // A RocketMQ broker sends its log only to its slaves.
@@ -170,15 +226,7 @@ impl<'a> Members<'a> {
                 }
             }
         }
-        let have_all_answered = self
-            .witnesses
-            .as_ref()
-            .is_some_and(|all| all.is_subset(&without_copy));
-        match best {
-            Some(copy) => Search::Found(copy),
-            None if have_all_answered || self.keys.store.skip_damaged_records => Search::Lost,
-            None => Search::Undecided,
-        }
+        Answers { best, without_copy }
     }
 
     /// The first sound records that one member has in a part.
@@ -228,7 +276,7 @@ impl<'a> Members<'a> {
             if !range.is_empty()
                 && theirs.start <= range.start
                 && range.end <= theirs.end
-                && let Some(own) = may_block(|| own_bytes(self.store, range.clone()))
+                && let Ok(Some(own)) = may_block(|| own_bytes(self.store, range.clone()))
                 && own == self.read(address, range).await?
             {
                 return Ok(true);
@@ -247,13 +295,34 @@ impl<'a> Members<'a> {
     }
 }
 
-/// A range of this broker's log, if all of it can be read. Waits for the disk.
-pub(crate) fn own_bytes(store: &Store, range: Range<i64>) -> Option<Bytes> {
+/// As much of a part as is copied at once.
+fn first_stretch(part: &Range<i64>) -> Range<i64> {
+    part.start..part.end.min(part.start + LONGEST_COPY)
+}
+
+/// The sound records with which a part begins in this broker's own log. Waits for the disk.
+pub(crate) fn own_copy(store: &Store, part: &Range<i64>) -> Option<SoundCopy> {
+    let mut bytes = own_bytes(store, first_stretch(part)).ok()??;
+    bytes.truncate(sound_len(&bytes, part.start, store.log().file_size()));
+    (!bytes.is_empty()).then_some(SoundCopy {
+        patch: Patch {
+            at: part.start,
+            bytes,
+        },
+        address: None,
+    })
+}
+
+/// A range of this broker's log, if it has all of it. Waits for the disk.
+fn own_bytes(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
     let mut bytes = Vec::new();
     for piece in pieces(range, store.log().file_size()) {
-        bytes.extend_from_slice(&read_bytes(store, piece).ok()??);
+        let Some(piece) = read_bytes(store, piece)? else {
+            return Ok(None);
+        };
+        bytes.extend_from_slice(&piece);
     }
-    Some(bytes.into())
+    Ok(Some(bytes.into()))
 }
 
 /// Divides a range of a log into pieces that one request may have, each within one file.

@@ -11,8 +11,7 @@
 //! | `master` | a slave's master: its addresses and state |
 //! | `range` | decides from which offset a slave copies, and whether both logs match |
 //! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
-//! | `comparison` | whose copy is damaged where both logs differ |
-//! | `members`, `repair` | finds a sound copy of a damaged part; repairs a running broker with it |
+//! | `members`, `repair` | decides to copy a damaged part, to wait or to give it up; does that in a running broker |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
 //! | `slave_access` | whether a slave may copy the log |
@@ -24,7 +23,6 @@
 //! | `report`, `promotion` | its events: from name servers, and from `mqadmin electMaster` |
 //! | `forwarding` | whether a former master passes requests on |
 
-mod comparison;
 mod copy;
 mod exchange;
 mod feed;
@@ -60,7 +58,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_remoting::Credentials;
-use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError};
+use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError, internal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -75,7 +73,7 @@ use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
 pub(crate) use master::{Master, Places};
-pub(crate) use members::{LONGEST_COPY, Members, Search, own_bytes};
+pub(crate) use members::{LONGEST_COPY, Members, Remedy, own_copy};
 pub(crate) use promotion::CATCH_UP;
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
@@ -113,6 +111,7 @@ pub(crate) struct Replication {
     pub(crate) users: Option<Arc<SetUsers>>,
     /// Why a damaged part of the log is not repaired yet.
     pub(crate) repair_trouble: Mutex<Option<String>>,
+    pub(crate) offers: restore::Offers,
     pub(crate) stopping: CancellationToken,
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -141,4 +140,24 @@ async fn read_log(log: &Arc<CommitLog>, at: i64, most: i64) -> Result<Option<Byt
         LogRead::Found(bytes) => Some(bytes),
         LogRead::WouldWait | LogRead::Absent => None,
     })
+}
+
+/// As [`read_log`], with zeros for what the disk has lost. For a receiver that checks the records, and so notices the hole.
+async fn read_log_or_zeros(
+    log: &Arc<CommitLog>,
+    at: i64,
+    most: i64,
+) -> Result<Option<Bytes>, StoreError> {
+    if let Ok(Some(bytes)) = read_log(log, at, most).await {
+        return Ok(Some(bytes));
+    }
+    let log = log.clone();
+    blocking(move || {
+        let end = log
+            .max_offset()
+            .min(log.next_file_start(PhysicalOffset(at)));
+        let bytes = internal::salvage(&log, at..end.get().min(at + most));
+        Ok((at >= log.min_offset().get()).then_some(bytes))
+    })
+    .await
 }

@@ -105,8 +105,8 @@ pub(super) struct CopyStart {
     pub(super) from: i64,
     /// How many bytes that both logs have are to be compared.
     pub(super) compared: i64,
-    /// Where the master's log begins, if the epochs show that the slave's log is a copy of it.
-    same_log_from: Option<i64>,
+    /// Whether the epochs show that the slave's log is a copy of the master's.
+    is_same_log: bool,
 }
 
 impl CopyStart {
@@ -117,7 +117,7 @@ impl CopyStart {
             own,
             from,
             compared,
-            same_log_from: None,
+            is_same_log: false,
         })
     }
 
@@ -141,7 +141,7 @@ impl CopyStart {
         match common_point((epochs, own_end), (&master.epochs, end)) {
             Some(point) if point < own_end => Err(LogMismatch::Lost(point.get())),
             Some(_) => Ok(Self {
-                same_log_from: Some(first),
+                is_same_log: true,
                 ..begin
             }),
             None => Ok(begin),
@@ -164,12 +164,13 @@ impl CopyStart {
         }
         let equal = own.iter().zip(theirs).take_while(|(a, b)| a == b).count();
         let at = at + equal as i64;
-        let lowest = self.own.first.max(self.same_log_from.unwrap_or(0)).max(1);
         // A few equal bytes may be chance: the logs may differ before the compared part too.
-        if at - self.from < self.compared / 2 && self.from > lowest {
-            Err(LogMismatch::CompareMore(self.from))
-        } else if self.same_log_from.is_some() {
+        let may_differ_earlier =
+            at - self.from < self.compared / 2 && self.from > self.own.first.max(1);
+        if self.is_same_log {
             Err(LogMismatch::Damaged(at))
+        } else if may_differ_earlier {
+            Err(LogMismatch::CompareMore(self.from))
         } else {
             Err(LogMismatch::Differs(at))
         }
@@ -268,7 +269,7 @@ mod tests {
                 own,
                 from,
                 compared,
-                same_log_from: None,
+                is_same_log: false,
             };
             assert_eq!(begin.compare(at, ours, ours), Ok(()));
             begin.compare(at, ours, theirs).unwrap_err()

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_store::damage::DamagedRange;
+use minimq_store::internal::{DamageState, DamagedPart};
 use minimq_store::{PhysicalOffset, StoreError, internal};
 
 use crate::base::may_block;
-use crate::log::damage::{give_up, log_loss, waits_for_copy};
 
-use super::members::{Members, Search, own_bytes};
+use super::members::{Members, Remedy};
 use super::{Replication, blocking};
 
 /// Interval between looks for damage.
@@ -45,33 +44,39 @@ impl Replication {
             return;
         }
         let store = self.store.clone();
-        // If the disk fails where the slave needs it, sending reports that.
-        if let Ok(true) = blocking(move || internal::check_log(&store, from..from + CHECKED)).await
-        {
-            let repaired = async {
-                while !internal::unreadable(&self.store).is_empty() {
-                    tokio::time::sleep(INTERVAL).await;
-                }
-            };
-            let _ = tokio::time::timeout(SLAVE_PATIENCE, repaired).await;
-        }
+        // If this fails, the slave reports the damage.
+        let _ = blocking(move || internal::find_damage(&store, from..from + CHECKED)).await;
+        let is_ahead = |part: &DamagedPart| part.place().end > from;
+        let decided = async {
+            while self
+                .store
+                .log_store()
+                .damage()
+                .undecided()
+                .iter()
+                .any(is_ahead)
+            {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(SLAVE_PATIENCE, decided).await;
     }
 
     /// Returns what an operator has to know if damage remains.
     async fn repair(&self) -> Result<Option<String>, StoreError> {
+        let damage = self.store.log_store().damage();
         // A master may have got its first slave.
-        let is_replicated = self.store.log_store().epochs().is_some();
-        if is_replicated {
-            internal::unreadable(&self.store).let_readers_wait();
+        if self.store.log_store().epochs().is_some() {
+            damage.let_readers_wait();
         }
-        let unrepaired = internal::unrepaired(&self.store).parts();
-        if unrepaired.is_empty() && internal::unreadable(&self.store).is_empty() {
-            return Ok(None);
+        // Retention has deleted that part.
+        damage.remove(&(0..self.store.log().min_offset().get()));
+        if damage.has_reports() {
+            let store = self.store.clone();
+            blocking(move || internal::check_reports(&store)).await?;
         }
-        let store = self.store.clone();
-        let unreadable = blocking(move || internal::unreadable_parts(&store)).await?;
-        if !is_replicated {
-            unreadable.into_iter().for_each(|part| self.skip(part));
+        let parts = damage.undecided();
+        if parts.is_empty() {
             return Ok(None);
         }
         let keys = self.config.to_arc();
@@ -79,47 +84,24 @@ impl Replication {
         let last_master = self.role.files.last_master();
         let mut members =
             Members::find(&keys, &*self.peers, &self.store, own_address, last_master).await;
-        let mut undecided = None;
-        for part in unrepaired {
-            match members.search(&part).await {
-                // Retention has deleted it.
-                _ if part.start < self.store.log().min_offset().get() => {
-                    may_block(|| internal::unrepaired(&self.store).remove(&part))?;
-                }
-                Search::Found(copy) => {
-                    tracing::warn!(
-                        "the broker at {} has a sound copy of the damaged log: this broker starts again to take it",
-                        copy.address
-                    );
-                    self.start_again.cancel();
-                    return std::future::pending().await;
-                }
-                Search::Lost => may_block(|| give_up(&self.store, &part))?,
-                Search::Undecided => undecided = undecided.or(Some(part)),
-            }
-        }
-        for part in unreadable {
-            let place = part.from.get()..part.to.get();
-            match members.search(&place).await {
-                Search::Found(copy) => {
-                    let own = may_block(|| own_bytes(&self.store, copy.patch.place()));
-                    // Then the fault is in the queue's entry, and no copy of the record helps.
-                    if own.is_some_and(|own| own == copy.patch.bytes) {
-                        self.skip(part);
-                        continue;
-                    }
-                    may_block(|| internal::repair_unreadable(&self.store, &copy.patch))?;
+        let mut trouble = None;
+        for part in parts {
+            match members.decide(&part).await {
+                Remedy::Copy(copy) => {
+                    may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
+                    if part.state != DamageState::Waiting {
+                        tracing::warn!(
+                            "this broker starts again to add the repaired messages to its queues"
+                        );
+                        self.start_again.cancel();
+                        return std::future::pending().await;
+                    }
                 }
-                Search::Lost => self.skip(part),
-                Search::Undecided => undecided = undecided.or(Some(place)),
+                Remedy::Wait(reason) => trouble = trouble.or(Some(reason)),
+                Remedy::GiveUp => may_block(|| internal::give_up(&self.store, &part))?,
             }
         }
-        Ok(undecided.as_ref().map(waits_for_copy))
-    }
-
-    fn skip(&self, part: DamagedRange) {
-        log_loss(&(part.from.get()..part.to.get()));
-        internal::give_up_unreadable(&self.store, part);
+        Ok(trouble)
     }
 }

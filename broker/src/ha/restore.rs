@@ -1,15 +1,17 @@
 //! After a power cut, a master with a configured role gets the end of its log back from a slave.
 //!
 //! With `ASYNC_FLUSH` a power cut removes messages from the master that it had acknowledged because its slaves had them. If it
-//! just went on, the slaves would remove them too. So a `SYNC_MASTER` with `minInSyncReplicas` above 1 admits no slave at
-//! first, and therefore accepts no messages. It asks the slaves of its last in-sync set what they have, and copies from the one
-//! that has most, with the roles on that connection reversed.
+//! just went on, the slaves would remove them too. So a `SYNC_MASTER` admits no slave at first, and accepts no messages. It asks
+//! its slaves what they have, and copies from the one that has most, with the roles on that connection reversed. With
+//! `minInSyncReplicas` above 1 it waits for a slave of its last in-sync set; otherwise it goes on alone after [`PATIENCE`].
 //!
 //! Elected sets need none of this: the name servers elect a broker that lost nothing.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
+use tokio::time::Instant;
 
 use crate::base::{LogStream, Mutex};
 
@@ -23,6 +25,9 @@ use super::{CHUNK_LEN, Replication, blocking, read_log};
 /// have lost power too. Shorter than [`TIMEOUT`], for which a slave waits.
 const GATHER: Duration = Duration::from_secs(3);
 
+/// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every 5 s.
+const PATIENCE: Duration = Duration::from_secs(10);
+
 /// What the slaves offer to their master.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
@@ -30,6 +35,7 @@ pub(crate) struct Offers {
     best: Mutex<Option<(MasterLog, LogStream)>>,
     /// Held by the task that gathers offers and then copies.
     restoring: tokio::sync::Mutex<()>,
+    awaited_since: OnceLock<Instant>,
 }
 
 /// Ranks a slave's log; `None` if it does not continue the master's. A longer log of an older epoch ends with messages that
@@ -42,6 +48,26 @@ fn rank(own: (&[Epoch], PhysicalOffset), theirs: &MasterLog) -> Option<(i64, i64
 }
 
 impl Replication {
+    /// Lets a master that may work alone go on if no slave has made an offer in time. Waits for the disk.
+    pub(crate) fn limit_wait_for_offers(&self) -> Result<(), StoreError> {
+        if self.log.must_restore()
+            && self
+                .offers
+                .awaited_since
+                .get_or_init(Instant::now)
+                .elapsed()
+                >= PATIENCE
+            && !self.config.get().insists_on_restore()
+            && let Ok(_nothing_is_copied) = self.offers.restoring.try_lock()
+        {
+            tracing::warn!(
+                "no slave has offered its log after the power cut: this master goes on with what it has"
+            );
+            self.store.log_store().note_intact()?;
+        }
+        Ok(())
+    }
+
     /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits for the disk.
     pub(crate) fn save_in_sync_set(&self) -> Result<(), StoreError> {
         if self.role.is_elected() || self.config.get().is_slave() || self.log.must_restore() {
@@ -60,11 +86,8 @@ impl Replication {
     }
 
     /// The master's side: takes the offer of one slave. The task of the first one also copies from the best.
-    pub(super) async fn restore(
-        &self,
-        mut stream: LogStream,
-        offers: &Offers,
-    ) -> Result<(), CopyError> {
+    pub(super) async fn restore(&self, mut stream: LogStream) -> Result<(), CopyError> {
+        let offers = &self.offers;
         send(&mut stream, &Frame::Restore)
             .await
             .map_err(ConnectionError::from)?;

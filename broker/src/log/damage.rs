@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use minimq_protocol::refusal::RefusalKind;
-use minimq_store::{Store, StoreError, internal};
 
 use crate::base::Refusal;
 
@@ -12,7 +11,9 @@ use super::Log;
 impl Log {
     /// Why the queues may lack messages that another member has.
     pub(crate) fn why_unrepaired(&self) -> Option<String> {
-        Some(waits_for_copy(&internal::unrepaired(&self.store).first()?))
+        Some(waits_for_copy(
+            &self.store.log_store().damage().first_unrepaired()?,
+        ))
     }
 
     /// Refuses what needs the right tables and all messages: serving a consumer, a backup, or becoming master.
@@ -33,18 +34,4 @@ pub(crate) fn waits_for_copy(part: &Range<i64>) -> String {
          set skipDamagedRecords=true, which gives up the damaged messages",
         part.start, part.end
     )
-}
-
-/// Goes on without a damaged part that a start has found.
-pub(crate) fn give_up(store: &Store, part: &Range<i64>) -> Result<(), StoreError> {
-    log_loss(part);
-    internal::unrepaired(store).remove(part)
-}
-
-pub(crate) fn log_loss(part: &Range<i64>) {
-    tracing::error!(
-        "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the messages there",
-        part.start,
-        part.end
-    );
 }

@@ -149,12 +149,7 @@ impl Log {
 
     /// Whether this master has to ask its slaves for the end of its log before it admits them.
     pub(crate) fn must_restore(&self) -> bool {
-        self.config.get().restores_from_slaves()
-            && self
-                .store
-                .log_store()
-                .epochs()
-                .is_some_and(|own| !own.intact)
+        slaves::must_restore(&self.config.get(), &self.store)
     }
 
     /// Whether consumers may already have read messages that are not in the queues of this master yet.

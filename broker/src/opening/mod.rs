@@ -1,19 +1,19 @@
-//! Opens the store and builds the tables. If the journal has gaps (`gaps`), or the log of a member of a set has any other damage
-//! (`unrepaired`), the first of these that applies is done:
+//! Opens the store and builds the tables. If the journal has gaps, or the log of a member of a set has any other damage,
+//! the first of these that applies is done:
 //!
-//! 1. The damaged records are copied from another member of the set.
+//! 1. The damaged records are copied from another member of the set (`copies`).
 //! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left. So it does if they are only
 //!    messages, and no member has them.
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. The start is refused.
 
-mod gaps;
+mod copies;
 mod repair;
 mod unlisted;
-mod unrepaired;
 
 use std::sync::Arc;
 
+use minimq_store::damage::DamageList;
 use minimq_store::internal::{self, Patch};
 use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError};
 use tokio::runtime::Handle;
@@ -32,8 +32,6 @@ use crate::state::Tables;
 pub(crate) use repair::repair_in;
 pub use repair::repair_journal;
 
-/// How often a start copies records and opens the store again. A copied record may point to another one that is missing.
-const MOST_ROUNDS: usize = 8;
 /// How many gaps a refusal names.
 const NAMED: usize = 5;
 
@@ -62,7 +60,7 @@ impl Opener<'_> {
         let gaps = opened.journal.gaps();
         let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
         // The refusal for a gap says more, so it comes first.
-        if let Some(part) = internal::unrepaired(&opened.store).first()
+        if let Some(part) = opened.damage().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
             if !may_follow {
@@ -77,10 +75,7 @@ impl Opener<'_> {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
-            // A record that was never flushed has released no part of the log.
-            if !gaps.iter().all(|gap| opened.is_torn(gap)) {
-                unlisted::assume_archived(keys, &opened.store, journal.tables());
-            }
+            unlisted::assume_archived(keys, &opened.store, journal.tables());
         } else if may_follow && of_later_release(&gaps).is_none() {
             tracing::error!("{}", gaps[0].trouble());
         } else {
@@ -89,7 +84,7 @@ impl Opener<'_> {
             return Err(refusal);
         }
         if opened.store.log_store().epochs().is_some() {
-            internal::unreadable(&opened.store).let_readers_wait();
+            opened.damage().let_readers_wait();
         }
         Ok(opened)
     }
@@ -97,25 +92,10 @@ impl Opener<'_> {
     /// Opens the store, and repairs what it can.
     fn open_mended(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
-        opened.accept_loss_by_power_cut()?;
         if let Some(patch) = self.copy_of_incomplete_write(&opened.store) {
             opened = self.reopen_with(opened, &[patch])?;
         }
-        opened = self.copy_unrepaired(opened)?;
-        let mut tried = Vec::new();
-        for _ in 0..MOST_ROUNDS {
-            let gaps = opened.journal.gaps();
-            if gaps.is_empty() || gaps == tried {
-                break;
-            }
-            let patches = gaps::patches(&opened, &mut self.members(&opened.store), &gaps);
-            if patches.is_empty() {
-                break;
-            }
-            opened = self.reopen_with(opened, &patches)?;
-            tried = gaps;
-        }
-        Ok(opened)
+        self.copy_damaged_parts(opened)
     }
 
     fn members<'s>(&'s self, store: &'s Store) -> Members<'s> {
@@ -139,29 +119,10 @@ impl Opener<'_> {
         )
     }
 
-    /// A member copies only what follows the end of its log, and the set ranks it by that end. So a hole that a power cut has left
-    /// would stay unnoticed, and the log has to end there.
-    fn open_store_without_holes(&mut self) -> Result<Store, StoreError> {
-        let store = self.open_store()?;
-        let will_copy = self.keys.is_slave() || self.keys.restores_from_slaves();
-        let has_lost_power = store.log_store().epochs().is_some_and(|own| !own.intact);
-        if will_copy
-            && has_lost_power
-            && let Some(hole) = internal::cut_at_first_hole(&store)?
-        {
-            tracing::warn!(
-                "a power cut has left a hole at offset {hole}: the log is copied again from there"
-            );
-            drop(store);
-            return self.open_store();
-        }
-        Ok(store)
-    }
-
     fn open_once(&mut self) -> Result<Opened, StartError> {
         let keys = self.keys;
         let clock = &self.environment.clock;
-        let store = Arc::new(self.open_store_without_holes()?);
+        let store = Arc::new(self.open_store()?);
         let root = &keys.store.store_path_root_dir;
         let stored_before = StoredBefore {
             newest_ms: store.dispatcher().store_timestamp(),
@@ -206,25 +167,8 @@ impl Opener<'_> {
 }
 
 impl Opened {
-    /// A power cut may leave holes in what was not flushed. A broker without replicas has not promised to keep that.
-    fn accept_loss_by_power_cut(&self) -> Result<(), StoreError> {
-        let gaps = self.journal.gaps();
-        if !gaps.is_empty()
-            && self.store.log_store().epochs().is_none()
-            && gaps.iter().all(|gap| self.is_torn(gap))
-        {
-            self.journal.log().accept(&gaps)?;
-        }
-        Ok(())
-    }
-
-    fn is_torn(&self, gap: &Gap) -> bool {
-        gap.cause == Cause::Damaged
-            && self
-                .journal
-                .log()
-                .damaged_part(gap)
-                .is_some_and(|part| internal::is_torn_by_power_cut(&self.store, &part))
+    fn damage(&self) -> &DamageList {
+        self.store.log_store().damage()
     }
 
     /// Goes on with the readable records and the exported files. Returns what is lost and what was restored, line by line.

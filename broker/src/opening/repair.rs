@@ -1,6 +1,7 @@
 //! `mqbroker --repair-journal`. It appends nothing to the log, which only a master may do. It notes that the gaps are accepted, and
 //! the next start then builds the tables as this command has.
 
+use minimq_store::internal::DamageState;
 use minimq_store::{StoreConfig, StoreRole, internal};
 
 use crate::base::{Environment, Peers, StartError, client_of};
@@ -48,9 +49,8 @@ pub(crate) fn repair_in(
     };
     let opened = opener.open_mended()?;
     let gaps = opened.journal.gaps();
-    let unrepaired = internal::unrepaired(&opened.store);
     let lines = if gaps.is_empty()
-        && let Some(part) = unrepaired.first()
+        && let Some(part) = opened.damage().first_unrepaired()
     {
         Ok(vec![format!(
             "The journal is whole, but messages are damaged at offset {}. Start the other members and then this broker, which asks them for a copy.",
@@ -73,12 +73,12 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
-        for part in unrepaired.parts() {
-            if gaps.iter().any(|gap| part.contains(&gap.at)) {
-                if internal::is_cut_off(&opened.store, &part) {
-                    opener.leave_end_to_replication(&opened)?;
+        for part in opened.damage().undecided() {
+            if gaps.iter().any(|gap| part.place().contains(&gap.at)) {
+                match part.state {
+                    DamageState::LostEnd => opener.leave_end_to_replication(&opened)?,
+                    _ => internal::give_up(&opened.store, &part)?,
                 }
-                unrepaired.remove(&part)?;
             }
         }
         Ok(lines)

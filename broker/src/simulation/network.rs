@@ -462,10 +462,7 @@ impl Peers for SimulatedPeers {
         let peer = ([127, 0, 0, 1 + self.own as u8], port).into();
         let opened = std::future::ready(Ok(link(far)));
         let eviction = UnidentifiedConnections::default().add();
-        let feed = master
-            .replication
-            .clone()
-            .feed(opened, peer, Arc::default(), eviction);
+        let feed = master.replication.clone().feed(opened, peer, eviction);
         self.network.get().nodes[number_in(address)]
             .as_ref()
             .unwrap()
@@ -483,6 +480,17 @@ impl Peers for SimulatedPeers {
         at_once(broker.map(|broker| {
             let epochs = broker.store.log_store().epochs()?;
             Some(epochs.last_epoch(broker.store.log().max_offset()))
+        }))
+    }
+
+    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+        let broker = self.broker_at(broker.address).ok_or_else(no_answer);
+        at_once(broker.map(|broker| {
+            let ranges = broker.store.log_store().damage().ranges();
+            ranges
+                .iter()
+                .map(|part| part.from.get()..part.to.get())
+                .collect()
         }))
     }
 

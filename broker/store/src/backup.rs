@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::folders::file_name;
-use crate::damage::replace_file;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile, RealDisk};
+use crate::small_file::replace_file;
 use crate::store::Store;
 
 /// The folder of the log while a store is being restored.

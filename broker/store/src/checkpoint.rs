@@ -23,9 +23,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::damage::read_all;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
+use crate::small_file::read_all;
 
 const LEN: usize = 4096;
 const OURS: &[u8; 8] = b"mqstore1";

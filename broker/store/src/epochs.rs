@@ -28,10 +28,10 @@ use parking_lot::Mutex;
 
 use crate::append::whole_len;
 use crate::checkpoint::CheckpointContent;
-use crate::damage::{read_all, replace_file};
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
+use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
 
 /// Most epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
@@ -172,10 +172,9 @@ impl EpochsContent {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (lines, sum) = text.trim_end().rsplit_once("sum\t")?;
-        if u32::from_str_radix(sum, 16) != Ok(crc32fast::hash(lines.as_bytes())) {
+        let (lines, Sum::Right) = split_sum(text) else {
             return None;
-        }
+        };
         let mut content = Self::new(0);
         for line in lines.lines() {
             let mut fields = line.split('\t');
@@ -231,8 +230,7 @@ impl EpochsContent {
         if let Some(shown) = self.shown {
             line(format_args!("shown\t{shown}"));
         }
-        let sum = crc32fast::hash(text.as_bytes());
-        format!("{text}sum\t{sum:08x}\n")
+        with_sum(&text)
     }
 
     /// The content for a store that is replicated for the first time.
@@ -284,12 +282,8 @@ impl Epochs {
             false => disk.boot_id(),
         };
         let mut content = None;
-        if disk.exists(&path) {
-            let bytes = disk
-                .open(&path)
-                .and_then(|file| read_all(&file))
-                .map_err(|error| StoreError::io(&path, "read", error))?;
-            let read = EpochsContent::parse(&String::from_utf8_lossy(&bytes));
+        if let Some(text) = read_text(&**disk, &path)? {
+            let read = EpochsContent::parse(&text);
             content = Some(read.ok_or_else(|| StoreError::StrayFile {
                 path: path.clone(),
                 reason: "its checksum is wrong; without this file the store is replicated as a new one",

@@ -1,30 +1,31 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
 pub use crate::consume_queue::cursor::QueueCursor;
+pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
-pub use crate::mend::{
-    Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend, stranded_records,
-};
+pub use crate::log_store::cut::Aside;
+pub use crate::mend::{Patch, lost_journal_end, mend, stranded_records};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};
 pub use crate::read::sparse::sparse_records;
-pub use crate::repair::end::{IncompleteWrite, is_cut_off, undo_unused_epoch};
+pub use crate::repair::check::{check_reports, find_damage, give_up, repair, salvage};
+pub use crate::repair::end::{IncompleteWrite, undo_unused_epoch};
 pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
-pub use crate::repair::unreadable::{
-    Unreadable, check_log, give_up_unreadable, list_as_damaged, repair_unreadable, unreadable_parts,
-};
-pub use crate::repair::unrepaired::Unrepaired;
 pub use crate::retention::cleaner::FileAges;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 
 use crate::append::Notify;
-use crate::{AppendMessage, AppendOutcome, Appended, Author, PhysicalOffset, Store, StoreError};
+use crate::{
+    AppendMessage, AppendOutcome, Appended, Author, PhysicalOffset, ReplicaError, Store, StoreError,
+};
 
 /// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
 pub fn append_untold_as(
@@ -39,16 +40,32 @@ pub fn append_untold_as(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// The damage that a start has found, and that waits for a copy.
-#[must_use]
-pub fn unrepaired(store: &Store) -> &Unrepaired {
-    &store.log_store().unrepaired
+/// Appends bytes of one file that are damaged in the master's log too, and lists them before a reader can see them.
+///
+/// # Errors
+/// As [`crate::LogStore::append_records`].
+pub fn append_hole(
+    store: &Store,
+    at: PhysicalOffset,
+    bytes: &[u8],
+    state: DamageState,
+) -> Result<Appended, ReplicaError> {
+    let log_store = store.log_store();
+    log_store
+        .appender()
+        .append_hole(at, bytes, log_store.damage(), state)
 }
 
-/// The damage that readers have found.
-#[must_use]
-pub fn unreadable(store: &Store) -> &Unreadable {
-    &store.reader().unreadable
+/// As [`crate::LogStore::cut`], with a choice of the copy's kind.
+///
+/// # Errors
+/// As there.
+pub fn cut_log(
+    store: &Store,
+    point: PhysicalOffset,
+    aside: Aside,
+) -> Result<Option<PathBuf>, StoreError> {
+    store.log_store().cut_as(point, aside)
 }
 
 /// As [`crate::read::Reader::records`], for a caller that cannot wait for the repair of a damaged record.

@@ -17,6 +17,7 @@
 //! | `damage` | damaged parts of the log, which are never served |
 //! | `mend` | writes sound bytes over a damaged part |
 //! | `repair` | damage that waits for a copy from another member of the broker set |
+//! | `small_file` | reads and replaces the small files in the root folder |
 //! | `numbering` | the next offsets of queues, for the journal |
 //! | `epochs` | the replication state of a store |
 //! | `config` | all limits and paths, with their RocketMQ keys |
@@ -103,6 +104,7 @@ pub mod retention;
 #[doc(hidden)]
 pub mod signal;
 mod sizes;
+mod small_file;
 #[doc(hidden)]
 pub mod store;
 #[doc(hidden)]

@@ -3,7 +3,8 @@
 //! Steps of closing: the gate is shut, the spare file is removed, the log is flushed, threads end, the checkpoint is
 //! written, `abort` is removed, the lock is released.
 
-mod cut;
+pub(crate) mod cut;
+mod findings;
 mod open;
 
 use std::any::Any;
@@ -34,9 +35,8 @@ use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
-use crate::repair::unrepaired::Unrepaired;
 
-pub(crate) use open::{lock, mark_running};
+pub(crate) use open::lock;
 
 /// The log of an open store. If it is dropped without [`LogStore::close`], the next start finds it as after a crash.
 #[derive(Debug)]
@@ -50,7 +50,6 @@ pub struct LogStore {
     gate: Arc<Gate>,
     checkpoint: Arc<Checkpoint>,
     damage: Arc<DamageList>,
-    pub(crate) unrepaired: Unrepaired,
     epochs: Epochs,
     /// What the file said before this start began an epoch.
     pub(crate) epochs_before_start: Option<EpochsContent>,

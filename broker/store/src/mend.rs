@@ -12,16 +12,17 @@ use crate::commit_log::LogRead;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::folders::{self, LogFolders};
 use crate::config::StoreConfig;
-use crate::damage::{DamageList, DamagedRange, has_unwritten_parts};
+use crate::damage::{DamageList, DamagedRange};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::io::Disk;
-use crate::log_store::{lock, mark_running};
+use crate::log_store::lock;
 use crate::offset::PhysicalOffset;
+use crate::recovery::last_run::mark_running;
 use crate::sizes::with_sizes_of_files;
 use crate::store::Store;
 
-/// The `preparedTransactionOffset` of the journal's records. No checksum covers their topic, so this tells them too.
+/// The `preparedTransactionOffset` of the journal's records. It tells them even if their topic is damaged.
 const JOURNAL_MARK: i64 = -1;
 /// So many bytes of a damaged part are searched for the journal's topic.
 const SEARCHED: i64 = 16 << 20;
@@ -110,41 +111,13 @@ fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
     (record.topic == JOURNAL_TOPIC).then(|| range.place())
 }
 
-/// Whether a damaged part of the log had not been flushed at a crash, and has the zeros of sectors that were never written.
-#[must_use]
-pub fn is_torn_by_power_cut(store: &Store, place: &Range<i64>) -> bool {
-    if store.log_store().report().clean || place.end <= store.last_stop().flushed {
-        return false;
-    }
-    read(store, place).is_some_and(|bytes| has_unwritten_parts(&bytes))
-}
-
-/// Lets the next start end the log at the first hole that a power cut has left in it. Returns that offset. The store then takes no
-/// more messages.
-///
-/// # Errors
-/// When the file `epochs` cannot be written.
-pub fn cut_at_first_hole(store: &Store) -> Result<Option<PhysicalOffset>, StoreError> {
-    let log_store = store.log_store();
-    let mut damaged = log_store.damage().ranges().into_iter();
-    let Some(hole) = damaged.find(|range| is_torn_by_power_cut(store, &range.place())) else {
-        return Ok(None);
-    };
-    if let Err(error) = log_store.cut(hole.from) {
-        // What follows the hole was not flushed either, so the power cut might as well have taken it.
-        tracing::warn!(%error, "no copy is kept of the log behind the hole");
-        log_store.cut_without_copy(hole.from)?;
-    }
-    Ok(Some(hole.from))
-}
-
-/// What an operator has to know while the store has a copy of records that a start has cut, and that may have been acknowledged.
+/// What an operator has to know while a file in `cut/` says that the log has lost records that may have been acknowledged.
 #[must_use]
 pub fn stranded_records(store: &Store) -> Option<String> {
     let copy = store.log_store().stranded_copies().into_iter().min()?;
     Some(format!(
-        "after a crash the log ended at damage, and the records behind it were moved to {}. If the power failed during their flush, \
-         none was acknowledged. Otherwise check the disk, and send those again that are missing. Then remove the file",
+        "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in {}. \
+         Check the disk unless the power has failed, and send those again that are missing. Then remove the file",
         copy.display()
     ))
 }
@@ -198,8 +171,8 @@ pub fn mend(
     let size = config.mapped_file_size_commit_log as i64;
     let log_folders = LogFolders::of(config);
     let mut files = log_folders.load(disk, size, &mut Vec::new())?;
-    let damage = DamageList::load(disk, root)?;
-    mark_running(disk, root)?;
+    let damage = DamageList::load(shared_disk, root)?;
+    mark_running(disk, config)?;
     let index = Index::new(config, Arc::clone(shared_disk));
     index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;
     for patch in patches {
@@ -216,7 +189,8 @@ pub fn mend(
             }
         }
         patch.write_to(&files)?;
-        damage.remove(disk, &place)?;
+        damage.remove(&place);
+        damage.save()?;
     }
     Ok(())
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use crate::commit_log::folders::base_of;
 use crate::config::StoreConfig;
-use crate::damage::read_all;
 use crate::error::StoreError;
 use crate::index::{find_index_sizes, index_len};
 use crate::io::{Disk, FolderEntry};
+use crate::small_file::read_all;
 
 /// Returns the configuration with the sizes of the existing files.
 pub(crate) fn with_sizes_of_files(

@@ -465,7 +465,9 @@ fn cut_while(
     let path = format!("/s/commitlog/{file:020}");
     let mut log = left.content(Path::new(&path)).unwrap();
     let from = (first.physical_offset.get() - file) as usize;
-    log[from..from + first.size as usize].fill(0);
+    // Zeros, or a known power cut, would end the log here.
+    log[from..from + first.size as usize].fill(0xFF);
+    left.put(Path::new("/s/abort"), Vec::new());
     left.put(Path::new(&path), log);
     let address = between.queue_offset.get() * 20;
     let path = format!("/s/consumequeue/kept/0/{:020}", address / 60 * 60);

@@ -518,6 +518,9 @@ impl World {
         let end = store.log().max_offset().get();
         let min = log_min(store);
         let report = store.log_store().report();
+        if self.config.flush_disk_type == FlushDiskType::AsyncFlush {
+            assert_eq!(report.damaged, [], "a power cut leaves no hole");
+        }
         if let Some(point) = self.cutting.take().filter(|point| end <= *point) {
             drop(self.stored.split_off(&point));
             drop(self.dead.split_off(&point));

@@ -689,6 +689,10 @@ fn a_part_marked_as_damaged_stays_so_if_a_later_scan_finds_whole_records_in_it()
         64,
     );
     damage("00000000000000016384", 200, 1);
+    // Without the end marks, the whole records between the damage might be parts of a body.
+    for name in ["00000000000000000000", "00000000000000016384"] {
+        damage(name, old[2].end().get() as usize, 8);
+    }
     std::fs::remove_dir_all(folder.path().join("consumequeue")).unwrap();
     let store = open(&config);
     let [range] = store.log_store().report().damaged.as_slice() else {
@@ -745,6 +749,8 @@ fn a_part_marked_as_damaged_stays_so_without_a_later_checkpoint() {
     std::fs::write(&first, bytes).unwrap();
     let mut bytes = std::fs::read(&second).unwrap();
     bytes[200] = 0;
+    // Without the end mark, the whole records of this file might be parts of a body.
+    bytes[old[2].end().get() as usize..].fill(0);
     std::fs::write(&second, bytes).unwrap();
     let checkpoint = folder.path().join("checkpoint");
     std::fs::write(&checkpoint, [0; 4096]).unwrap();

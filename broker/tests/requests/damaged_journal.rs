@@ -4,16 +4,20 @@ use std::ops::Range;
 use std::path::Path;
 
 use minimq_protocol::code::response;
+use minimq_protocol::message::SEAL_LEN;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end, has_all};
+use super::copies::{FILES, NameServer, SLAVE, has_all};
 use super::damaged_messages::{overwrite, until_restarted};
 use super::journal::newest;
 use super::promotion::{elect, texts};
 use super::support::Harness;
 use super::timers::fill;
+
+/// The distance of a byte of the topic from the end of a journal record.
+const IN_TOPIC: i64 = SEAL_LEN as i64 + 5;
 
 fn change_log(config: &Path, change: impl FnOnce(&mut [u8])) {
     let path = config
@@ -46,7 +50,7 @@ async fn master_and_slave_copy_a_record_with_a_damaged_body_from_each_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_copy_a_record_with_a_damaged_topic_from_each_other() {
-    copy_a_damaged_record(Byte::FromEnd(5)).await;
+    copy_a_damaged_record(Byte::FromEnd(IN_TOPIC)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +71,7 @@ async fn a_master_asks_its_other_slave_if_the_first_has_a_damaged_topic_too() {
     }
     // Members are asked in the order of their addresses.
     slaves.sort_by_key(|slave| slave.broker.identity.address.clone());
-    let in_topic = record.end - 5;
+    let in_topic = record.end - IN_TOPIC;
     overwrite(slaves[0].folder.path(), in_topic, b"x");
     let store = master.folder.clone();
     let damage = |config: &Path| {
@@ -160,23 +164,26 @@ async fn a_slave_without_a_sound_peer_serves_nothing_and_cannot_be_promoted_unti
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_without_replicas_starts_with_the_holes_that_a_power_cut_leaves() {
+async fn a_broker_without_replicas_ends_its_log_at_the_first_page_that_a_power_cut_took() {
     let broker = Harness::start(&[FILES]).await;
     broker.create_topic("First", 1).await;
     let broker = broker.restart().await;
     let checkpoint = std::fs::read(broker.folder.path().join("store/checkpoint")).unwrap();
     let record = with_topic(&broker).await;
+    broker.send("T", &[], &"x".repeat(5_000)).await;
     broker.create_topic("Later", 1).await;
     broker.broker.settle().await;
     broker.broker.store.flush_queues().unwrap();
-    let (folder, written) = (broker.copy_of_store(), end(&broker));
+    let folder = broker.copy_of_store();
     broker.stop().await;
     std::fs::write(folder.path().join("store/checkpoint"), checkpoint).unwrap();
     change_log(&folder.path().join("store/config"), |log| {
-        log[record.start as usize..record.end as usize].fill(0)
+        log[record.start as usize..(record.end as usize).next_multiple_of(4096)].fill(0)
     });
     let broker = Harness::start_in(folder, &[FILES]).await;
-    assert!(end(&broker) > written && broker.broker.topics.contains("Later"));
+    let report = broker.broker.store.log_store().report();
+    assert_eq!((report.end.get(), report.damaged.len()), (record.start, 0));
+    assert!(broker.broker.topics.contains("Earlier"));
     broker.restart().await.stop().await;
 }
 

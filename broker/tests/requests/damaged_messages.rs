@@ -3,11 +3,13 @@
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use minimq_broker::internal::repair_journal;
 use minimq_broker::{Broker, Environment};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
+use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_store::{PhysicalOffset, common_point};
 use minimq_testkit::LocalCluster;
 use minimq_testkit::wait::until_async;
@@ -29,6 +31,7 @@ const NEW_SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=2"];
 /// Positions in a record.
 const SIZE: i64 = 2;
 const MAGIC: i64 = 5;
+const QUEUE_OFFSET: i64 = 26;
 const BODY: i64 = 90;
 
 /// A master and a slave that have the messages [`ALL`] in topic T.
@@ -173,6 +176,7 @@ async fn a_killed_master_copies_a_damaged_message_from_its_slave_wherever_it_is(
         (0, BODY),
         (1, BODY),
         (1, MAGIC),
+        (1, QUEUE_OFFSET),
         (2, BODY),
         (2, MAGIC),
         (2, SIZE),
@@ -191,17 +195,14 @@ async fn a_killed_master_copies_a_damaged_message_from_its_slave_wherever_it_is(
     }
 }
 
-/// It has the zeros of an incomplete write.
-fn doubtful_body() -> String {
-    format!("fourth{}", "\0".repeat(100))
-}
+const DOUBTFUL: &str = "fourth";
 
-/// Sends [`doubtful_body`]. Then kills the master, and damages that record.
+/// Sends [`DOUBTFUL`]. Then kills the master, and gives that record the zeros of an incomplete write.
 async fn killed_with_doubtful_end(master: Harness, slave: &Harness) -> TemporaryFolder {
     // Neither the checkpoint nor the queue of this copy knows the message.
     let folder = master.copy_of_store();
-    master.send("T", &[], &doubtful_body()).await;
-    let at = newest(&master, "T").await.start;
+    master.send("T", &[], DOUBTFUL).await;
+    let Range { start: at, end } = newest(&master, "T").await;
     has_all(slave, &master).await;
     std::fs::copy(
         log_file(master.folder.path(), at),
@@ -209,7 +210,7 @@ async fn killed_with_doubtful_end(master: Harness, slave: &Harness) -> Temporary
     )
     .unwrap();
     master.stop().await;
-    overwrite(folder.path(), at + BODY, b"?");
+    overwrite(folder.path(), end - 10, &[0; 10]);
     folder
 }
 
@@ -218,7 +219,7 @@ async fn a_master_copies_a_damaged_last_message_that_looks_like_an_incomplete_wr
     let set = Set::start().await;
     let folder = killed_with_doubtful_end(set.master, &set.slave).await;
     let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
-    assert_eq!(texts(&master, "T").await[ALL.len()..], [doubtful_body()]);
+    assert_eq!(texts(&master, "T").await[ALL.len()..], [DOUBTFUL]);
     // A slave that cuts its log would wait for a restart instead.
     master.send("T", &[], "fifth").await;
     has_all(&set.slave, &master).await;
@@ -233,8 +234,8 @@ async fn a_member_that_starts_as_slave_copies_such_a_message_and_stays_intact() 
     let member = Harness::start_in(folder, &[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
     let log = std::fs::read(log_file(member.folder.path(), 0)).unwrap();
     assert!(
-        log.windows(doubtful_body().len())
-            .any(|bytes| bytes == doubtful_body().as_bytes())
+        log.windows(DOUBTFUL.len())
+            .any(|bytes| bytes == DOUBTFUL.as_bytes())
     );
     assert!(member.broker.store.log_store().epochs().unwrap().intact);
     set.slave.stop().await;
@@ -276,7 +277,7 @@ async fn a_refused_start_does_not_forget_what_looks_like_an_incomplete_write() {
     assert_start_is_refused(&folder, &settings).await;
     let slave = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;
     let master = Harness::start_in(folder, &settings).await;
-    assert_eq!(texts(&master, "T").await[ALL.len()..], [doubtful_body()]);
+    assert_eq!(texts(&master, "T").await[ALL.len()..], [DOUBTFUL]);
     slave.stop().await;
     master.stop().await;
 }
@@ -588,5 +589,79 @@ async fn a_damaged_message_of_a_lone_broker_counts_as_lost_for_its_reader() {
         assert_eq!(texts(&broker, "T").await, ["first", "third"]);
     }
     assert_eq!(super::losses::lost(&broker, "G").await, 1);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_slave_copies_a_hole_as_it_is_and_can_take_over() {
+    // The wrong size promises more bytes than the log has.
+    for (byte, bytes) in [(0, &[0; 100][..]), (1, b"?"), (QUEUE_OFFSET, b"?")] {
+        let cluster = LocalCluster::start(1);
+        let name_server = format!("namesrvAddr={}", cluster.name_servers()[0]);
+        let settings = [FILES, &name_server, "haSendHeartbeatInterval=100"];
+        let master = Harness::start(&settings).await;
+        let (places, folder) = (send_all(&master).await, master.folder.clone());
+        let damage = |_: &Path| overwrite(folder.path(), places[1].start + byte, bytes);
+        let master = master.restart_after(damage).await;
+        let new = Harness::start(&[&settings[..], &NEW_SLAVE].concat()).await;
+        has_all(&new, &master).await;
+        assert_eq!(consume(&new).await, ["first", "third"]);
+        master.stop().await;
+        let new = new.restart().await;
+        assert_eq!(elect(&new, true).await.code, 0);
+        assert_eq!(consume(&new).await, ["first", "third"]);
+        assert_eq!(damaged_parts(&new), 1);
+        new.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_slave_gets_past_a_file_that_its_master_has_lost() {
+    let set = Set::start().await.aged().await;
+    set.slave.stop().await;
+    let master = set.master.restart_as(&[SKIP]).await;
+    let lost_from = (end(&master) / FILE_SIZE + 1) * FILE_SIZE;
+    fill(&master).await;
+    master.send("T", &[], "behind the hole").await;
+    let lost = log_file(master.folder.path(), lost_from);
+    let master = master
+        .restart_after(|_| std::fs::remove_file(lost).unwrap())
+        .await;
+    let new = Harness::start(&[[FILES, &set.name_server], NEW_SLAVE].concat()).await;
+    until_async("the last message", async || {
+        texts(&new, "T").await.len() == ALL.len() + 1
+    })
+    .await;
+    assert_eq!(damaged_parts(&new), 1);
+    new.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_cannot_be_read_to_its_end_is_repaired_while_the_broker_runs() {
+    let set = Set::start().await.aged().await;
+    let path = log_file(set.master.folder.path(), 0);
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.set_len(set.places[1].start as u64 + 10).unwrap();
+    assert_eq!(consume(&set.master).await, ALL);
+    has_all(&set.slave, &set.master).await;
+    set.slave.stop().await;
+    set.master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_broker_reports_a_read_error_and_gives_nothing_up_because_it_may_pass() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &[FILES]).await;
+    send_all(&broker).await;
+    let broker = broker.restart().await;
+    disk.fail(Operation::Read, "commitlog", 5);
+    assert_ne!(broker.pull("T", 0, ("TAG", "*")).await.code, 0);
+    until_it_names_the_remedy(&broker).await;
+    disk.heal();
+    until_async("health", async || trouble(&broker).await.is_none()).await;
+    assert_eq!(consume(&broker).await, ALL);
     broker.stop().await;
 }

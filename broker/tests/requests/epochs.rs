@@ -5,12 +5,16 @@ use std::sync::Arc;
 use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_store::Beginning;
+use minimq_store::internal::stranded_records;
 use minimq_store::io::SimulatedDisk;
-use minimq_testkit::wait::until_async;
+use minimq_testkit::LocalCluster;
+use minimq_testkit::wait::{Within, until_async};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::copies::{FILES, NameServer, SLAVE, end, has_all};
+use super::damaged_messages::until_restarted;
+use super::in_sync::in_sync;
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
 /// Waits until the slave reports an error that contains these words.
@@ -65,7 +69,8 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_with_its_master() {
     const FILE_SIZE: i64 = 65_536;
-    let (_server, name_server) = NameServer::default().start();
+    let cluster = LocalCluster::start(1);
+    let name_server = format!("namesrvAddr={}", cluster.name_servers()[0]);
     let master = Harness::start(&[FILES, &name_server]).await;
     // Otherwise its start would find and repair a damaged body.
     let unchecked = "checkCRCOnRecover=false";
@@ -75,7 +80,6 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
     }
     has_all(&slave, &master).await;
     let second_file = format!("store/commitlog/{FILE_SIZE:020}");
-    // No checksum covers the flag in the head of a record.
     let (in_body, in_flag) = (1_000, 19);
     for (is_own_first_file, byte) in [(false, in_body), (true, in_flag)] {
         let deleting = if is_own_first_file { &slave } else { &master };
@@ -94,12 +98,11 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
             std::fs::write(&path, bytes).unwrap();
         };
         slave = slave.restart_after(damage).await;
-        let differs = slave.broker.start_again.cancelled();
-        tokio::time::timeout(TIMEOUT, differs).await.unwrap();
-        assert!(!slave.broker.store.log_store().epochs().unwrap().intact);
-        slave = slave.restart().await;
-        until_async("the copy", async || end(&slave) == end(&master)).await;
-        assert_eq!(std::fs::read(&path).unwrap()[byte], sound);
+        until_async("the copy", async || {
+            std::fs::read(&path).unwrap()[byte] == sound
+        })
+        .await;
+        assert!(!slave.broker.start_again.is_cancelled(), "it cuts nothing");
     }
     slave.stop().await;
     master.stop().await;
@@ -335,4 +338,62 @@ async fn invalid_connections_get_nothing_of_the_log() {
         assert!(master.broker.slaves.connected().is_empty());
     }
     master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sync_master_that_may_work_alone_first_asks_its_slaves_for_some_seconds() {
+    for is_slave_in_time in [true, false] {
+        let (_server, name_server) = NameServer::default().start();
+        let of_master = [FILES, &name_server, "brokerRole=SYNC_MASTER"];
+        let of_slave = [SLAVE[0], SLAVE[1], FILES, &name_server];
+        let master = Harness::start(&of_master).await;
+        let slave = Harness::start(&of_slave).await;
+        in_sync(&master, 1).await;
+        master.send("T", &[], "on disk").await;
+        let after_power_cut = master.copy_of_store();
+        master.send("T", &[], "acknowledged").await;
+        let store_of_slave = slave.copy_of_store();
+        slave.stop().await;
+        master.stop().await;
+        reboot(&after_power_cut);
+
+        let master = Harness::start_in(after_power_cut, &of_master).await;
+        let refused = master.call(send_request("T", &[], "early")).await;
+        assert!(refused.remark().contains("power cut"), "{refused:?}");
+        if !is_slave_in_time {
+            let gate = master.broker.store.log_store().gate();
+            Within(3 * TIMEOUT)
+                .until_async("it goes on alone", async || gate.refusal().is_none())
+                .await;
+        }
+        let mut slave = Harness::start_in(store_of_slave, &of_slave).await;
+        if is_slave_in_time {
+            in_sync(&master, 1).await;
+            until_async("both messages", async || {
+                master.messages("T", 0).await.len() == 2
+            })
+            .await;
+        } else {
+            slave = until_restarted(slave).await;
+        }
+        assert_eq!(
+            stranded_records(&slave.broker.store).is_none(),
+            is_slave_in_time
+        );
+        slave.stop().await;
+        master.stop().await;
+    }
+}
+
+/// Lets a replicated store see that its machine has started anew.
+fn reboot(folder: &TemporaryFolder) {
+    let path = folder.path().join("store/epochs");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let lines = text
+        .rsplit_once("sum\t")
+        .unwrap()
+        .0
+        .replace("boot\t", "boot\tearlier ");
+    let sum = crc32fast::hash(lines.as_bytes());
+    std::fs::write(path, format!("{lines}sum\t{sum:08x}\n")).unwrap();
 }

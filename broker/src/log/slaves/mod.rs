@@ -26,6 +26,7 @@ use set::Set;
 use waiting::{Over, WaitingSends};
 
 pub(crate) use flow::Flow;
+pub(super) use set::must_restore;
 pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.

@@ -17,6 +17,11 @@ use super::in_sync::{InSync, Now, relied_on};
 /// Longer gaps between updates count as this long: this process was stalled, not its slaves.
 const LONGEST_STEP: Duration = Duration::from_secs(1);
 
+/// Whether this master has to ask its slaves for the end of its log before it admits them.
+pub(crate) fn must_restore(keys: &BrokerConfig, store: &Store) -> bool {
+    keys.restores_from_slaves() && store.log_store().epochs().is_some_and(|own| !own.intact)
+}
+
 /// The in-sync set of this broker's store; without a store, in tests, there is none.
 #[derive(Debug, Default)]
 pub(crate) struct Set {
@@ -27,6 +32,7 @@ pub(crate) struct Set {
     /// Whether name servers elect the master.
     is_elected: bool,
     when_alone: WhenAlone,
+    must_restore: bool,
     /// `storePathRootDir`.
     root: PathBuf,
     patience: Duration,
@@ -72,6 +78,10 @@ impl Set {
 
     /// Applies the configuration.
     pub(crate) fn configure(&mut self, keys: &BrokerConfig) {
+        self.must_restore = self
+            .store
+            .as_ref()
+            .is_some_and(|store| must_restore(keys, store));
         let keys = &keys.store;
         self.root.clone_from(&keys.store_path_root_dir);
         self.patience = Duration::from_millis(keys.ha_max_time_slave_not_catchup);
@@ -194,6 +204,9 @@ impl Set {
         }
         let there = self.in_sync.brokers();
         let least = self.least();
+        if self.must_restore && there >= least {
+            return Some("after a power cut, this master first asks its slaves for its last messages: try again in a few seconds".into());
+        }
         (there < least).then(|| {
             format!(
                 "{there} of {least} brokers are in sync (minInSyncReplicas): more slaves must be connected, and have all messages"

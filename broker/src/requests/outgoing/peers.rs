@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 use minimq_common::config::Config;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    BrokerData, BrokerReplicasInfo, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper, DataVersion,
-    DeployedFilters, FilterAttachment, KvTable, TopicRouteData,
+    BrokerData, BrokerReplicasInfo, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper,
+    DamagedRecordList, DataVersion, DeployedFilters, FilterAttachment, KvTable, TopicRouteData,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -406,6 +406,17 @@ impl Peers for RemotePeers {
                 .get("commitLogEpoch")
                 .and_then(|epoch| epoch.parse().ok()))
         })
+    }
+
+    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+        self.call(
+            broker,
+            Command::request(request::GET_DAMAGED_RECORDS),
+            |answer| {
+                let list = DamagedRecordList::from_json(&answer.body).map_err(unusable)?;
+                Ok(list.records.iter().map(|part| part.from..part.to).collect())
+            },
+        )
     }
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {

@@ -17,6 +17,8 @@ use super::{Appended, Appender, State};
 use crate::commit_log::preallocator::RoomTicket;
 use crate::commit_log::scanner::{Step, judge, read_i32};
 use crate::counters::add_locked;
+use crate::damage::list::DamageState;
+use crate::damage::{DamageList, DamagedRange, DamagedRecord};
 use crate::error::{AppendError, Refusal, ReplicaError};
 use crate::offset::PhysicalOffset;
 use crate::recent_records::RecentRecord;
@@ -42,6 +44,19 @@ pub enum ReplicaAppended {
         /// End of the file.
         file_end: PhysicalOffset,
     },
+}
+
+impl ReplicaAppended {
+    /// The result for bytes that had to go to `at`.
+    fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
+        match self {
+            Self::All { .. } => Ok(Appended::All),
+            Self::Waiting(ticket) => Ok(Appended::Waiting(ticket)),
+            Self::WrongPlace { expected: end } | Self::CrossesFile { file_end: end } => {
+                Err(ReplicaError::WrongPlace { at, end })
+            }
+        }
+    }
 }
 
 /// How many of these bytes form complete records and end marks. Reads only their heads. Bytes that are neither also
@@ -153,16 +168,38 @@ impl Appender {
                 self.log.recent_records.add(&mut recent);
                 piece.count(queues, last)
             };
-            match self.append_bytes(at, piece.bytes, count)? {
-                ReplicaAppended::All { .. } => {}
-                ReplicaAppended::Waiting(ticket) => return Ok(Appended::Waiting(ticket)),
-                ReplicaAppended::WrongPlace { expected: end }
-                | ReplicaAppended::CrossesFile { file_end: end } => {
-                    return Err(ReplicaError::WrongPlace { at, end });
-                }
+            if let waiting @ Appended::Waiting(_) =
+                self.append_bytes(at, piece.bytes, count)?.at(at)?
+            {
+                return Ok(waiting);
             }
         }
         Ok(Appended::All)
+    }
+
+    /// See [`crate::internal::append_hole`].
+    pub(crate) fn append_hole(
+        &self,
+        at: PhysicalOffset,
+        bytes: &[u8],
+        damage: &DamageList,
+        state: DamageState,
+    ) -> Result<Appended, ReplicaError> {
+        let place = at.get()..at.get() + bytes.len() as i64;
+        let record = match judge(bytes, place.start, place.end, VerifyBody::Crc) {
+            Step::Damaged { record, .. } => record,
+            _ => None,
+        };
+        let hole = DamagedRange {
+            record: record.as_ref().map(DamagedRecord::of),
+            ..DamagedRange::without_record(place, "damaged in the master's log")
+        };
+        let count = |queues: &mut QueueOffsets, last| {
+            damage.add(hole, state);
+            record.iter().for_each(|record| queues.count(record));
+            last
+        };
+        self.append_bytes(at, bytes, count)?.at(at)
     }
 
     /// See [`crate::LogStore::append_replica`].

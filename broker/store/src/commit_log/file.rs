@@ -121,13 +121,16 @@ impl LogFile {
             return (available, false);
         }
         let mut given_up = false;
-        for (index, block) in buffer.chunks_mut(SALVAGE_BLOCK).enumerate() {
-            let from = at + (index * SALVAGE_BLOCK) as i64;
+        let to_border = SALVAGE_BLOCK - self.within(at) as usize % SALVAGE_BLOCK;
+        let (first, rest) = buffer.split_at_mut(to_border.min(available));
+        let mut from = at;
+        for block in std::iter::once(first).chain(rest.chunks_mut(SALVAGE_BLOCK)) {
             let len = self.read(from, block).unwrap_or_else(|_| {
                 given_up = true;
                 0
             });
             block.get_mut(len..).unwrap_or_default().fill(0);
+            from += block.len() as i64;
         }
         (available, given_up)
     }

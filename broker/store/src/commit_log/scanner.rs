@@ -17,6 +17,10 @@ use crate::damage::is_torn;
 use crate::error::StoreError;
 use crate::region::Published;
 
+/// No record is longer than this.
+pub const LONGEST_RECORD: usize = 20 << 20;
+/// The head, the topic and the properties of a record have fewer bytes than this.
+pub const MOST_BESIDE_BODY: usize = 128 << 10;
 /// Bytes read from a file at a time: large enough for the disk, small enough for a processor's cache.
 const READ_LEN: usize = 1 << 20;
 
@@ -63,7 +67,7 @@ pub struct LogScanner {
 enum Source {
     /// The open log, up to its published end. Recent bytes come from memory.
     Log(Arc<CommitLog>),
-    /// Files of a log that is not open yet. Bytes that cannot be read count as zeros.
+    /// The files of a log, which need not be open. Bytes that cannot be read count as zeros.
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
@@ -111,27 +115,19 @@ impl Window {
 }
 
 impl LogScanner {
-    /// Reads the open log from `at` on. Does not check bodies, because they were checked when they were appended.
+    /// Reads the open log from `at` on. Checks the checksums only of records that it reads from disk.
     #[must_use]
     pub fn over(log: Arc<CommitLog>, at: i64) -> Self {
         Self {
             source: Source::Log(log),
             at,
-            verify: VerifyBody::Skip,
+            verify: VerifyBody::Crc,
             again: false,
             window: Window::default(),
         }
     }
 
-    /// As [`LogScanner::over`], but checks the bodies too.
-    pub(crate) fn checking(log: Arc<CommitLog>, at: i64) -> Self {
-        Self {
-            verify: VerifyBody::Crc,
-            ..Self::over(log, at)
-        }
-    }
-
-    /// Reads the files of a log that is not open yet.
+    /// Reads the files of a log.
     pub(crate) fn over_files(files: Arc<Vec<Arc<LogFile>>>, at: i64, verify: VerifyBody) -> Self {
         Self {
             source: Source::Files(files),
@@ -178,9 +174,11 @@ impl LogScanner {
         }
         let (at, file_end) = (self.at, self.window.file_end);
         let bytes = self.window.from(at, limit.min(file_end));
-        let known = self.again.then(|| RecordRef::parse_slice(bytes));
+        let is_hot = matches!(self.window.bytes, WindowBytes::Hot(_));
+        let known = (self.again && is_hot).then(|| RecordRef::parse_slice(bytes));
         let step = match known {
             Some(Ok(record)) => place(record, at),
+            _ if is_hot => judge(bytes, at, file_end, VerifyBody::Skip),
             _ => judge(bytes, at, file_end, self.verify),
         };
         match &step {
@@ -262,7 +260,8 @@ impl LogScanner {
                 let Some(file) = files.get(index).filter(|file| file.base <= at) else {
                     return Ok(false);
                 };
-                let mut buffer = self.window.take_buffer(want.max(READ_LEN));
+                let left = (file.end().min(limit) - at) as usize;
+                let mut buffer = self.window.take_buffer(want.max(READ_LEN).min(left));
                 let (len, given_up) = file.salvage(at, &mut buffer);
                 if given_up {
                     tracing::warn!(path = %file.path.display(), at, "part of the commit log cannot be read");
@@ -337,6 +336,15 @@ pub(crate) fn judge(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) ->
                 size: size.filter(|size| own && *size >= MIN_RECORD_LEN),
             }
         }
+    }
+}
+
+/// What is wrong with bytes that should be the record at `at`; `None` if they are sound.
+pub(crate) fn fault_of(bytes: &[u8], at: i64) -> Option<String> {
+    match judge(bytes, at, at + bytes.len() as i64, VerifyBody::Crc) {
+        Step::Record(_) => None,
+        Step::EndOfFile | Step::CaughtUp => Some("an end mark".into()),
+        Step::Damaged { reason, .. } | Step::Nothing { reason, .. } => Some(reason),
     }
 }
 

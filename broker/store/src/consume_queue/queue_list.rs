@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::queue::ConsumeQueue;
-use crate::damage::{read_all, replace_file};
 use crate::error::StoreError;
 use crate::io::Disk;
+use crate::small_file::{read_all, replace_file};
 
 /// Second field in the line of a deleted topic.
 const DELETED: &str = "deleted";

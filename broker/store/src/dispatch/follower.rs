@@ -77,6 +77,9 @@ impl Follower {
                 return Ok(Batch::Until(at));
             }
             if let Some(end) = self.range_without_records(at) {
+                if end > limit {
+                    return Ok(Batch::Until(at));
+                }
                 self.scanner.seek(end);
                 continue;
             }
@@ -107,6 +110,7 @@ impl Follower {
                     reason,
                 } => {
                     if !self.damage.contains(PhysicalOffset(at)) {
+                        self.damage.report(at)?;
                         tracing::error!(
                             at,
                             size,
@@ -129,7 +133,10 @@ impl Follower {
                     }
                     match self.damage_end(at) {
                         Some(end) => end,
-                        None => return Ok(Batch::Stuck { at, reason }),
+                        None => {
+                            self.damage.report(at)?;
+                            return Ok(Batch::Stuck { at, reason });
+                        }
                     }
                 }
             };
@@ -171,24 +178,13 @@ impl Follower {
 
     /// If `at` is in a damaged part without records, returns the end of the part. Such a part may be unreadable.
     fn range_without_records(&self, at: i64) -> Option<i64> {
-        let at = PhysicalOffset(at);
-        if !self.damage.contains(at) {
-            return None;
-        }
-        let ranges = self.damage.ranges();
-        let range = ranges
-            .iter()
-            .find(|range| range.from <= at && at < range.to)?;
-        range.record.is_none().then_some(range.to.get())
+        let range = self.damage.part_at(PhysicalOffset(at))?.range;
+        (range.record.is_none() && self.damage.contains(range.from)).then_some(range.to.get())
     }
 
     /// The end of the known damage at `at`.
     fn damage_end(&self, at: i64) -> Option<i64> {
-        let at = PhysicalOffset(at);
-        let ranges = self.damage.ranges();
-        ranges
-            .iter()
-            .find(|range| range.from <= at && at < range.to)
-            .map(|range| range.to.get())
+        let range = self.damage.part_at(PhysicalOffset(at))?.range;
+        self.damage.contains(range.from).then_some(range.to.get())
     }
 }

@@ -13,19 +13,29 @@ use minimq_protocol::message::VerifyBody;
 use super::LogStore;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::LogScanner;
+use crate::damage::SECTOR;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 use crate::offset::PhysicalOffset;
 
 /// Folder for the copies of what was cut, in the store's root folder.
 const FOLDER: &str = "cut";
-/// Ends the name of a copy of stranded records; see [`crate::recovery`].
+/// Ends the name of a copy of the kind [`Aside::Stranded`].
 const STRANDED: &str = ".stranded";
 /// Bytes copied at once.
 const COPY_LEN: usize = 1 << 20;
 /// Folders and files in the root folder that a start rebuilds from the log.
 const DERIVED_FOLDERS: [&str; 3] = ["consumequeue", "consumequeue_ext", "index"];
 const DERIVED_FILES: [&str; 2] = ["queues", "damaged"];
+
+/// The kind of a copy in `cut/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aside {
+    /// Nobody was promised that its messages are kept, or another member has them.
+    Plain,
+    /// Its messages may have been acknowledged as safe. Health names the file until an operator removes it.
+    Stranded,
+}
 
 impl LogStore {
     /// Makes the next start cut the log at `point`, which must be the beginning of a record. Copies what follows to a file, and
@@ -34,6 +44,14 @@ impl LogStore {
     /// # Errors
     /// When the copy cannot be written, for example on a full disk. Then nothing will be cut.
     pub fn cut(&self, point: PhysicalOffset) -> Result<Option<PathBuf>, StoreError> {
+        self.cut_as(point, Aside::Plain)
+    }
+
+    pub(crate) fn cut_as(
+        &self,
+        point: PhysicalOffset,
+        aside: Aside,
+    ) -> Result<Option<PathBuf>, StoreError> {
         let (start, end) = (self.log().min_offset(), self.log().max_offset());
         if point >= end || start.get() < 0 {
             return Ok(None);
@@ -42,17 +60,25 @@ impl LogStore {
         let _ = self.stop_appends();
         // `point` may lie in a file that is deleted by now: then the whole log is cut.
         let range = point.max(start).get()..end.get();
-        let log = LogScanner::over(self.log().clone(), range.start);
-        let copy = put_aside(&*self.disk, &self.root, log, range, "")?;
-        self.cut_without_copy(point)?;
-        Ok(Some(copy))
-    }
-
-    pub(crate) fn cut_without_copy(&self, point: PhysicalOffset) -> Result<(), StoreError> {
+        let files = Arc::new(self.log().files_in(range.start, range.end));
+        let copy = put_aside(&*self.disk, &self.root, &files, range, aside)?;
         self.update_epochs(|content| {
             content.end_at(point);
             content.cut = Some(point);
-        })
+        })?;
+        Ok(Some(copy))
+    }
+
+    /// Raises the alarm for a lost end that no member has given back.
+    pub(crate) fn note_lost_end(&self, at: i64) -> Result<(), StoreError> {
+        put_aside(
+            &*self.disk,
+            &self.root,
+            &Arc::default(),
+            at..at,
+            Aside::Stranded,
+        )
+        .map(drop)
     }
 
     /// Makes the next start empty the store, without a copy: for a slave whose messages the master has all deleted by now. This
@@ -78,28 +104,20 @@ impl LogStore {
     }
 }
 
-/// Copies the records that recovery is about to cut, although they may have been acknowledged.
-pub(super) fn put_aside_stranded(
+/// Copies a range of the log to a new file.
+pub(super) fn put_aside(
     disk: &dyn Disk,
     root: &Path,
     files: &Arc<Vec<Arc<LogFile>>>,
     range: Range<i64>,
-) -> Result<(), StoreError> {
-    let at = range.start;
-    let log = LogScanner::over_files(Arc::clone(files), at, VerifyBody::Skip);
-    let copy = put_aside(disk, root, log, range, STRANDED)?;
-    tracing::error!(at, copy = %copy.display(), "the log ends at damage, and the records behind it are put aside");
-    Ok(())
-}
-
-/// Copies a range of the log to a new file, whose name ends with `suffix`.
-fn put_aside(
-    disk: &dyn Disk,
-    root: &Path,
-    log: LogScanner,
-    range: Range<i64>,
-    suffix: &str,
+    aside: Aside,
 ) -> Result<PathBuf, StoreError> {
+    let log = LogScanner::over_files(Arc::clone(files), range.start, VerifyBody::Skip);
+    let suffix = if aside == Aside::Stranded {
+        STRANDED
+    } else {
+        ""
+    };
     let folder = root.join(FOLDER);
     let temporary = folder.join("tmp");
     let name = format!("{:020}", range.start);
@@ -129,13 +147,17 @@ fn put_aside(
 
 fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> std::io::Result<()> {
     file.set_len(0)?;
-    file.allocate(0, range.end.abs_diff(range.start))?;
+    if !range.is_empty() {
+        file.allocate(0, range.end.abs_diff(range.start))?;
+    }
     let mut at = range.start;
     while at < range.end {
         let len = COPY_LEN.min(usize::try_from(range.end - at).unwrap_or(usize::MAX));
         let bytes = log.peek(at, len).map_err(std::io::Error::other)?;
         if bytes.is_empty() {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
+            // A file of the log is missing, so the copy keeps its zeros here.
+            at += SECTOR as i64 - at % SECTOR as i64;
+            continue;
         }
         file.write_all_at(bytes, at.abs_diff(range.start))?;
         at += bytes.len() as i64;

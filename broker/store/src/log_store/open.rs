@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::findings::note_findings;
 use super::{LogStore, cut};
 use crate::append::Appender;
 use crate::checkpoint::{Checkpoint, CheckpointContent};
@@ -26,10 +27,11 @@ use crate::flush::Flusher;
 use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::recovery::scan::{Scan, Scanned, unacknowledged_from};
+use crate::recovery::last_run::{LastRun, Stop, mark_running};
+use crate::recovery::scan::{Scan, Scanned};
+use crate::recovery::tail::Tail;
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
-use crate::repair::unrepaired::{Findings, Unrepaired};
 
 /// The last file of the log, if it has room for messages.
 type WrittenFile = (Arc<LogFile>, RegionWriter);
@@ -40,7 +42,6 @@ struct Recovered {
     files: Vec<Arc<LogFile>>,
     current: Option<WrittenFile>,
     damage: DamageList,
-    unrepaired: Unrepaired,
     epochs: Epochs,
     /// As it was before this start.
     checkpoint: CheckpointContent,
@@ -89,7 +90,8 @@ fn recover(
         disk.create_folder(folder)
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
     }
-    let clean = !disk.exists(&root.join("abort"));
+    let last_run = LastRun::read(disk, config);
+    let clean = last_run.stop == Stop::Clean;
     let mut checkpoint = Checkpoint::load(disk, root)?;
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     let epochs = Epochs::load(shared_disk, root, clean, sync_flush, &checkpoint)?;
@@ -118,10 +120,10 @@ fn recover(
     }
     let entered = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let shown = derived.largest_end().max(entered);
-    let damage = DamageList::load(disk, root)?;
+    let damage = DamageList::load(shared_disk, root)?;
     if checkpoint.flushed_offset.is_none() {
         // Another broker has used the store since, and may have written other records at the damaged places.
-        damage.forget();
+        damage.remove(&(0..i64::MAX));
     }
     // A rewritten queue entry may point to another unit of `consumequeue_ext`. Until the next flush, a crash could leave the old
     // entry with the new unit or the reverse. So the checkpoint is lowered first: after a crash the next start writes
@@ -132,41 +134,19 @@ fn recover(
         files: Arc::clone(&files),
         checkpoint,
         clean,
-        is_intact_replica: epochs.content().is_some_and(|content| content.intact),
+        tail: Tail::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
         known_damage: damage.ranges(),
         end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
-        unacknowledged_from: unacknowledged_from(config, clean, &checkpoint, derived),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, derived, progress)?;
     scanned.report.extended = extended;
 
-    let unrepaired = Unrepaired::load(shared_disk, root)?;
-    let findings = Findings {
-        scan: &scan,
-        scanned: &scanned,
-        earlier: unrepaired.parts(),
-        queues_end,
-    };
-    let has_replicas = epochs.content().is_some_and(|own| !own.epochs.is_empty());
-    unrepaired.set(if has_replicas && !files.is_empty() {
-        findings.parts()?
-    } else {
-        Vec::new()
-    })?;
+    note_findings(disk, &scan, &scanned, &damage, &epochs)?;
 
     let end = scanned.report.end.get();
-    if let Some(stranded_end) = scanned.stranded_end {
-        cut::put_aside_stranded(disk, root, &files, end..stranded_end)?;
-        if epochs.content().is_some() {
-            epochs.update(|content| content.intact = false)?;
-        }
-    }
     let (files, current) = end_log(disk, &files, end, &mut scanned.report)?;
-    let min = files.first().map_or(0, |file| file.base);
-    let scanned_from = scanned.report.scanned_from.get();
-    damage.update(disk, &scanned.report.damaged, (min, scanned_from, end))?;
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
     });
@@ -175,7 +155,6 @@ fn recover(
         files,
         current,
         damage,
-        unrepaired,
         epochs,
         checkpoint,
         shown,
@@ -233,7 +212,6 @@ fn start(
         files,
         current,
         damage,
-        unrepaired,
         epochs,
         checkpoint: before,
         shown,
@@ -279,7 +257,7 @@ fn start(
         current,
         scanned.queues,
     );
-    mark_running(&*disk, &root)?;
+    mark_running(&*disk, config)?;
     let epochs_before_start = epochs.content();
     if epochs_before_start.is_some() {
         epochs.update(|content| {
@@ -309,7 +287,6 @@ fn start(
         gate,
         checkpoint,
         damage: Arc::new(damage),
-        unrepaired,
         epochs,
         epochs_before_start,
         counters,
@@ -336,9 +313,8 @@ fn open_checkpoint(
     checkpoint.restart_at(end, recovered.scanned.dispatched_from);
     // An old flushed offset after the end would make the next start trust records that are not flushed yet.
     let is_too_high = before.flushed_offset.is_some_and(|flushed| flushed > end);
-    // Without `flushed_offset` the next start would assume that another broker has used the store, and ignore `damaged` and `epochs`.
-    let lacks_offset = before.flushed_offset.is_none()
-        && (!recovered.damage.ranges().is_empty() || recovered.epochs.content().is_some());
+    // Without `flushed_offset` the next start would know no tail, and would ignore `damaged` and `epochs`.
+    let lacks_offset = before.flushed_offset.is_none();
     if is_too_high || lacks_offset {
         checkpoint.write()?;
     }
@@ -409,15 +385,6 @@ fn end_log(
             .map_err(|error| StoreError::io(folder, "sync", error))?;
     }
     Ok((kept, current))
-}
-
-/// Creates the file `abort`. A clean stop removes it, so a start that finds it knows that the broker crashed.
-pub(crate) fn mark_running(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
-    let path = root.join("abort");
-    disk.create(&path)
-        .map_err(|error| StoreError::io(&path, "create", error))?;
-    disk.sync_folder(root)
-        .map_err(|error| StoreError::io(root, "sync", error))
 }
 
 fn log_report(report: &RecoveryReport) {

@@ -329,7 +329,7 @@ impl Scan<'_> {
                 if self.stops_for_archive(number) {
                     return Ok(number);
                 }
-                match self.reader.may_skip((at, entry.size as usize)) {
+                match self.reader.may_skip(at) {
                     // The messages before it need not wait.
                     Err(_) if number > 0 => return Ok(number),
                     skipped => skipped?,

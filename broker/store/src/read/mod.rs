@@ -36,7 +36,6 @@ use crate::damage::DamageList;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::repair::unreadable::Unreadable;
 
 pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
@@ -51,7 +50,6 @@ pub struct Reader {
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
     damage: Arc<DamageList>,
-    pub(crate) unreadable: Unreadable,
     pool: Arc<BufferPool>,
     blocks: RecentBlocks,
     limits: RwLock<Limits>,
@@ -102,7 +100,6 @@ impl Reader {
             queues,
             index,
             damage,
-            unreadable: Unreadable::default(),
             pool: Arc::default(),
             blocks: RecentBlocks::default(),
             archive: OnceLock::new(),
@@ -227,9 +224,9 @@ impl Reader {
         places: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let records = self.sound_records(places)?;
-        for (record, (at, len)) in records.iter().zip(places) {
+        for (record, (at, _)) in records.iter().zip(places) {
             if record.is_none() {
-                self.may_skip((at.get(), *len))?;
+                self.may_skip(at.get())?;
             }
         }
         Ok(records)

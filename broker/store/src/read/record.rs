@@ -10,8 +10,8 @@ use minimq_protocol::message::{
 use super::Reader;
 use super::blocks::{BLOCK_LEN, Span};
 use super::pool::BUFFER_LEN;
+use crate::commit_log::scanner::fault_of;
 use crate::consume_queue::{Blocking, ReadError};
-use crate::damage::fault_of;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::prefetch::prefetch;
@@ -117,7 +117,13 @@ impl Reader {
         match read {
             Ok(_) | Err(ReadError::WouldBlock) => read,
             // The disk has lost a part of these bytes, but perhaps not this record.
-            Err(_) => self.span_at(at, len, blocking),
+            Err(_) => match self.span_at(at, len, blocking) {
+                alone @ (Ok(_) | Err(ReadError::WouldBlock)) => alone,
+                Err(unreadable) => {
+                    self.damage.report(at)?;
+                    Err(unreadable)
+                }
+            },
         }
     }
 
@@ -152,13 +158,13 @@ impl Reader {
     }
 
     /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.
-    pub(super) fn may_skip(&self, (at, len): Place) -> Result<(), StoreError> {
+    pub(super) fn may_skip(&self, at: i64) -> Result<(), StoreError> {
         let place = PhysicalOffset(at);
         let is_on_disk = self.log.file_at(at).is_some() && !self.log.is_hot(place);
         if !is_on_disk || self.damage.contains(place) {
             return Ok(());
         }
-        self.unreadable.report(at, len)
+        self.damage.report(at)
     }
 
     /// Returns the record at `at`; `None` if there is none or it is damaged.

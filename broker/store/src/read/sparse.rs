@@ -35,7 +35,7 @@ pub fn sparse_records(
             reader.record_of_entry(&mut span, (at, len), std::iter::empty(), Blocking::Allowed);
         let record = record.map_err(ReadError::into_store_error)?;
         if record.is_none() {
-            reader.may_skip((at, len))?;
+            reader.may_skip(at)?;
         }
         records.push(record);
     }

@@ -4,26 +4,14 @@
 //! least those are read, and further back to where the checkpoint says that log and queues were on disk. Recovery
 //! finds:
 //!
-//! * A whole record at the offset that it states: it is kept.
-//! * A record with a valid head and the right offset but with a bad body or bad properties, directly followed by a
-//!   record or an end mark: it is *damaged*. It is never served, keeps its number in its queue, and is reported. The
-//!   scan goes on.
-//! * Anything else, below the *durable offset*: bytes were lost in the middle of the log. The scan goes on at the next
-//!   offset where a record should start (according to a queue entry, or because a file starts there) and a whole record
-//!   does start. The part between is damaged.
-//! * Anything else, above the durable offset or without such a place after it: the log ends here. What follows was
-//!   never acknowledged as durable.
-//!
-//! With `SYNC_FLUSH`, the log also ends at damage with an unwritten sector that lies beyond the checkpoint and all queue entries.
-//! The disk may have got later sectors first, but their flush never returned.
-//! Keeping them would do harm: they may say that a delayed message or a transaction is done whose copy was in the hole. But a flushed
-//! record that has zeros of its own and was damaged later looks the same. So records behind such an end are *stranded*: they are
-//! copied to `cut/`, and a member of a set counts as one that may have lost messages.
+//! * A sound record at the offset that it states: it is kept.
+//! * Damage that the crash explains (the module `tail`): the log ends here, and the records behind it are moved to `cut/`.
+//! * Other damage, with a sound record behind it: a *hole*. It is never served, and is reported. The scan goes on at the damaged
+//!   record's stated end or, below the *durable offset*, at the next real record that a search finds.
+//! * Other damage with nothing behind it: the log ends here. If it is known to have been longer, it has a *lost end*.
 //!
 //! A part in which no record was found once stays without records (the file `damaged`). If there are whole records in
 //! it nevertheless, their numbers have been given to other messages since.
-//!
-//! Damaged records at the very end, with no whole record after them, are cut too. They could never be served.
 //!
 //! *The durable offset* is the largest of three values:
 //!
@@ -37,7 +25,9 @@
 //! offset. They are recognised by time and number: a stale record was stored before the record in front of it, *and*
 //! its queue offset was used already.
 
+pub(crate) mod last_run;
 pub(crate) mod scan;
+pub(crate) mod tail;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,24 +1,28 @@
 //! Scans the log after a stop and finds its end.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use minimq_protocol::message::{
     BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MIN_RECORD_LEN, PHYSICAL_OFFSET_AT,
-    RecordRef, TOTAL_SIZE_AT, VerifyBody,
+    RecordRef, SEAL_LEN, TOTAL_SIZE_AT, VerifyBody,
 };
+use minimq_protocol::properties::PAIR_SEPARATOR;
 
+use super::tail::{Tail, Torn};
 use super::{Cut, Derived, RecoveryProgress, RecoveryReport};
 use crate::append::queue_offsets::{QueueOffsets, has_number};
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
-use crate::commit_log::scanner::{LogScanner, Step};
-use crate::config::{FlushDiskType, StoreConfig};
-use crate::damage::{DamagedRange, DamagedRecord, SECTOR, has_unwritten_parts};
+use crate::commit_log::scanner::{LogScanner, MOST_BESIDE_BODY, Step, fault_of, read_i32};
+use crate::config::StoreConfig;
+use crate::damage::{DamagedRange, DamagedRecord, SECTOR};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
+use crate::repair::sound::Search;
 
 /// The last files of the log, which are always scanned.
 const LAST_FILES: usize = 3;
@@ -28,6 +32,7 @@ const CHECKPOINT_MARGIN_MS: i64 = 3_000;
 const PROGRESS_BYTES: i64 = 16 << 20;
 /// Bytes after the end that are searched to find out whether something was cut.
 const CUT_LOOK: i64 = 4 << 20;
+const SEAL_NAME: &[u8] = b"__CRC32#";
 /// Why a log ends at [`Scan::end_at_most`].
 const CUT_HERE: &str = "from here on it differs from its master's log";
 
@@ -40,10 +45,16 @@ pub(crate) struct Scanned {
     pub(crate) last_store_timestamp: i64,
     /// Records from here on were passed to [`Derived::accept`].
     pub(crate) dispatched_from: i64,
-    /// With `SYNC_FLUSH` after a crash: the end of the records that follow the damage at which the log ends, if any do.
-    pub(crate) stranded_end: Option<i64>,
-    /// The same for a replicated store that no power cut can have torn. So these records were written completely.
-    pub(crate) cut_records_end: Option<i64>,
+    pub(crate) remains: Remains,
+}
+
+/// What lies behind the end of the log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Remains {
+    /// Whether it begins with damage that the crash explains.
+    pub(crate) is_tail: bool,
+    /// The end of its last record that was written completely, if it has one.
+    pub(crate) records_end: Option<i64>,
 }
 
 /// Input of the scan.
@@ -52,29 +63,14 @@ pub(crate) struct Scan<'a> {
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
     pub(crate) clean: bool,
-    /// Whether the store is replicated, and no power cut has taken acknowledged messages from it.
-    pub(crate) is_intact_replica: bool,
+    pub(crate) tail: Tail,
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedRange>,
     /// The log ends here at the latest, even if valid records follow.
     pub(crate) end_at_most: i64,
-    /// See [`unacknowledged_from`].
-    pub(crate) unacknowledged_from: Option<i64>,
     /// Called before queue entries are written again for records from an offset on.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
-}
-
-/// After a crash with `SYNC_FLUSH`: the offset from which on nothing shows that the log was flushed.
-pub(crate) fn unacknowledged_from(
-    config: &StoreConfig,
-    clean: bool,
-    checkpoint: &CheckpointContent,
-    derived: &dyn Derived,
-) -> Option<i64> {
-    let flushed = checkpoint.flushed_offset?;
-    (!clean && config.flush_disk_type == FlushDiskType::SyncFlush)
-        .then(|| flushed.max(derived.largest_end().get()))
 }
 
 /// A part that is probably damaged. It is reported once a whole record follows it.
@@ -86,16 +82,15 @@ struct Suspect {
 }
 
 impl Suspect {
+    /// Whether it is a record whose last byte was written.
+    fn is_complete(&self) -> bool {
+        self.bytes.last().is_some_and(|byte| *byte != 0)
+    }
+
     /// Damage without a readable record.
     fn without_record(from: i64, to: i64, reason: String) -> Self {
-        let range = DamagedRange {
-            from: PhysicalOffset(from),
-            to: PhysicalOffset(to),
-            record: None,
-            reason,
-        };
         Self {
-            range,
+            range: DamagedRange::without_record(from..to, reason),
             bytes: Vec::new(),
         }
     }
@@ -118,8 +113,7 @@ impl Scan<'_> {
                 queues: QueueOffsets::default(),
                 last_store_timestamp: 0,
                 dispatched_from: 0,
-                stranded_end: None,
-                cut_records_end: None,
+                remains: Remains::default(),
             });
         };
         let needed = derived.needed_from(PhysicalOffset(min)).get().max(min);
@@ -185,6 +179,7 @@ impl Scan<'_> {
             scan: self,
             derived,
             scanner: LogScanner::over_files(Arc::clone(&self.files), start, verify),
+            search: Search::new(&self.files),
             end_of_files: self.files.last().map_or(0, |file| file.end()),
             dispatch_from,
             durable,
@@ -196,6 +191,7 @@ impl Scan<'_> {
             last_store_timestamp: 0,
             end: start,
             reported: start,
+            has_met_tail: false,
         };
         let Some(reason) = pass.walk(start, progress, begun)? else {
             return Ok(None);
@@ -205,12 +201,12 @@ impl Scan<'_> {
             .first()
             .map_or(pass.end, |suspect| suspect.range.from.get());
         let anything_behind = !pass.suspects.is_empty() || pass.anything_at(end)?;
-        let may_strand = self.unacknowledged_from.is_some();
-        let ends_at_damage = anything_behind && reason != CUT_HERE;
-        let records_end = if ends_at_damage && (may_strand || self.is_intact_replica) {
-            pass.end_of_records_behind(end)?
-        } else {
-            None
+        let remains = Remains {
+            is_tail: pass.has_met_tail,
+            records_end: match anything_behind && reason != CUT_HERE {
+                true => pass.end_of_complete_records(end)?,
+                false => None,
+            },
         };
         let cut = anything_behind.then(|| Cut {
             at: PhysicalOffset(end),
@@ -242,8 +238,7 @@ impl Scan<'_> {
             queues: pass.queues,
             last_store_timestamp: pass.last_store_timestamp,
             dispatched_from: dispatch_from,
-            stranded_end: records_end.filter(|_| may_strand),
-            cut_records_end: records_end.filter(|_| !may_strand),
+            remains,
         }))
     }
 
@@ -283,7 +278,7 @@ impl Scan<'_> {
         })
     }
 
-    /// No checksum covers the topic, so a record without properties looks whole if a power cut has taken only its last bytes.
+    /// A record without a seal and without properties looks whole if a power cut has taken only its last bytes.
     fn has_torn_topic(&self, record: &RecordRef<'_>) -> bool {
         let is_unflushed = |flushed| record.physical_offset() + record.size() as i64 > flushed;
         !self.clean
@@ -380,6 +375,7 @@ struct Pass<'a, 'd> {
     scan: &'a Scan<'a>,
     derived: &'d mut dyn Derived,
     scanner: LogScanner,
+    search: Search,
     end_of_files: i64,
     dispatch_from: i64,
     durable: i64,
@@ -394,6 +390,7 @@ struct Pass<'a, 'd> {
     /// End of the last whole record, or of its file if an end mark follows.
     end: i64,
     reported: i64,
+    has_met_tail: bool,
 }
 
 /// Result of reading one place.
@@ -442,33 +439,22 @@ impl Pass<'_, '_> {
                 Next::Go if self.scanner.position() == at => {
                     let missing =
                         Suspect::without_record(at, at, "a file of the log is missing".into());
-                    if !self.search_on(missing)? {
+                    if self.begins_tail(&missing)? || !self.search_on(missing)? {
                         return Ok(Some("end of the last file".into()));
                     }
                 }
                 Next::Go => {}
                 Next::Lacking => return Ok(None),
-                Next::Suspect(suspect) if self.is_torn_end(at, suspect.range.to.get())? => {
-                    let reason = suspect.range.reason.clone();
-                    self.suspects.push(suspect);
-                    return Ok(Some(reason));
-                }
-                Next::Broken(reason) if self.is_torn_end(at, at + MIN_RECORD_LEN as i64)? => {
-                    return Ok(Some(reason));
-                }
-                Next::Suspect(suspect) if self.may_begin_at(suspect.range.to.get(), at)? => {
-                    self.scanner.seek(suspect.range.to.get());
-                    self.suspects.push(suspect);
-                }
                 Next::Suspect(suspect) => {
                     let reason = suspect.range.reason.clone();
-                    if !self.search_on(suspect.clone())? {
+                    if self.begins_tail(&suspect)? || !self.pass_over(suspect.clone())? {
                         self.suspects.push(suspect);
                         return Ok(Some(reason));
                     }
                 }
                 Next::Broken(reason) => {
-                    if !self.search_on(Suspect::without_record(at, at, reason.clone()))? {
+                    let damage = Suspect::without_record(at, at, reason.clone());
+                    if self.begins_tail(&damage)? || !self.search_on(damage)? {
                         return Ok(Some(reason));
                     }
                 }
@@ -536,55 +522,93 @@ impl Pass<'_, '_> {
                 reason,
             } => {
                 let mut suspect = Suspect::without_record(at, at + size as i64, reason);
-                if let Some(record) = record {
-                    if !has_unwritten_parts(record.raw()) && !self.scan.has_torn_topic(&record) {
-                        self.derived.see_damaged(&record);
-                    }
-                    suspect.bytes = record.raw().to_vec();
-                    suspect.range.record = Some(DamagedRecord::of(&record));
-                }
+                suspect.range.record = record.as_ref().map(DamagedRecord::of);
+                suspect.bytes = self.scanner.peek(at, size)?.to_vec();
                 Ok(Next::Suspect(suspect))
             }
-            Step::Nothing {
-                reason,
-                size: Some(size),
-            } => Ok(Next::Suspect(Suspect::without_record(
-                at,
-                at + size as i64,
-                reason,
-            ))),
-            Step::Nothing { reason, size: None } => Ok(Next::Broken(reason)),
+            Step::Nothing { reason, size } => {
+                let stated_end = size.map(|size| at + size as i64);
+                Ok(match self.end_despite_damaged_head(at)?.or(stated_end) {
+                    Some(end) => Next::Suspect(Suspect::without_record(at, end, reason)),
+                    None => Next::Broken(reason),
+                })
+            }
         }
     }
 
-    /// Whether this damaged part looks as if a flush was cut short in it.
-    fn is_torn_end(&mut self, from: i64, to: i64) -> Result<bool, StoreError> {
-        if self
-            .scan
-            .unacknowledged_from
-            .is_none_or(|start| from < start)
+    /// The end of the record at `at`, if only its size is wrong, or if its size leads to another record.
+    fn end_despite_damaged_head(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+        let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
+        let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
+        if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
+            && let Some(end) = self.end_of_next_seal(at)?
         {
-            return Ok(false);
+            let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
+            corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
+            if fault_of(&corrected, at).is_none() {
+                return Ok(Some(end));
+            }
         }
-        let base = self.scan.file_start(from);
-        let to = to.min(base + self.scan.config.mapped_file_size_commit_log as i64);
-        let mut at = from;
-        while at < to {
+        let stated_end = at + i64::from(size);
+        Ok((size > 0 && self.may_begin_at(stated_end, at)?).then_some(stated_end))
+    }
+
+    /// Whether the last crash explains this damage.
+    fn begins_tail(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+        let at = damage.range.from.get();
+        let is_torn = match self.scan.tail.torn {
+            Torn::LastWrite => false,
+            Torn::AnyFrom(start) => at >= start,
+            Torn::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(damage)?,
+        };
+        // If other damage comes directly before, the log ends at that.
+        self.has_met_tail = is_torn && self.suspects.is_empty();
+        Ok(is_torn)
+    }
+
+    fn has_sector_of_zeros(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+        let file_size = self.scan.config.mapped_file_size_commit_log as i64;
+        let mut at = damage.range.from.get();
+        let base = at - at % file_size;
+        let to = damage.range.to.get().max(at + MIN_RECORD_LEN as i64);
+        while at < to.min(base + file_size) {
             let len = SECTOR - (at - base) as usize % SECTOR;
             // A record begins with its size, whose first bytes are zero even if they were written.
-            if len >= size_of::<i32>()
-                && self
-                    .scanner
-                    .peek(at, len)?
-                    .iter()
-                    .take(len)
-                    .all(|byte| *byte == 0)
-            {
+            let is_in_right_size = len < size_of::<i32>() && !damage.bytes.is_empty();
+            if !is_in_right_size && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0) {
                 return Ok(true);
             }
             at += len as i64;
         }
         Ok(false)
+    }
+
+    /// Where the record at `at` ends, if its lengths do not tell. The seal is written last, so that record was complete.
+    fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+        let bytes = self
+            .scanner
+            .peek(at, self.scan.config.max_message_size + MOST_BESIDE_BODY)?;
+        let len = memchr::memmem::find(bytes, SEAL_NAME).map(|start| start + SEAL_LEN);
+        let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
+        Ok(len.filter(is_complete).map(|len| at + len as i64))
+    }
+
+    /// Moves the scanner behind a damaged record that states its size. Returns false if the log ends at it.
+    fn pass_over(&mut self, damage: Suspect) -> Result<bool, StoreError> {
+        if let Ok(record) = RecordRef::parse_slice(&damage.bytes)
+            && damage.is_complete()
+        {
+            self.derived.see_damaged(&record);
+        }
+        let Range { start, end } = damage.range.place();
+        // If its lengths do not add up, its size may be wrong and still lead to a record.
+        let is_size_doubtful = damage.bytes.is_empty() && start < self.durable;
+        if is_size_doubtful || !self.may_begin_at(end, start)? {
+            return self.search_on(damage);
+        }
+        self.scanner.seek(end);
+        self.suspects.push(damage);
+        Ok(true)
     }
 
     /// Whether a record or an end mark seems to start at `at`, in the file that contains `before`. Checks only its
@@ -620,7 +644,13 @@ impl Pass<'_, '_> {
         if at >= self.durable {
             return Ok(false);
         }
-        let Some(next) = self.next_whole(at)? else {
+        let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
+        let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
+        let queued_in = |range| self.derived.record_starts(range);
+        let Some(next) = self
+            .search
+            .end_of_hole(at, self.durable, is_current, queued_in)?
+        else {
             return Ok(false);
         };
         damage.range.to = PhysicalOffset(next);
@@ -629,55 +659,27 @@ impl Pass<'_, '_> {
         Ok(true)
     }
 
-    /// The next whole record after `at` that starts where a queue entry points or where a file starts.
-    fn next_whole(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
-        let files = Arc::clone(&self.scan.files);
-        let first = files.partition_point(|file| file.end() <= at);
-        for file in files.get(first..).unwrap_or_default() {
-            let from = (at + 1).max(file.base);
-            let range = PhysicalOffset(from)..PhysicalOffset(file.end());
-            let begins = (file.base > at).then_some(file.base);
-            let starts = self.derived.record_starts(range)?;
-            for place in begins
-                .into_iter()
-                .chain(starts.iter().map(|place| place.at.get()))
-            {
-                self.scanner.seek(place);
-                if let Step::Record(record) = self.scanner.step(self.end_of_files)?
-                    && !is_stale(&record, &self.queues, self.last_store_timestamp)
-                {
-                    return Ok(Some(place));
-                }
-            }
+    /// The end of the last record from the damage at `from` on that was written completely. An imitation in a body may count: it
+    /// only causes a copy or an alarm.
+    fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
+        let longest_gap = CUT_LOOK + self.scan.config.max_message_size as i64;
+        let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
+        let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
+        let (mut at, mut end) = (from + 1, None);
+        while let Some(record) = self.search.next_record(at..at + longest_gap, is_current)? {
+            (at, end) = (record.end, Some(record.end));
         }
-        self.scanner.seek(at);
-        Ok(None)
-    }
-
-    /// The end of the last record behind the damage at `from`. The size of a damaged record may be wrong, so heads are searched.
-    fn end_of_records_behind(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
-        let max_gap = CUT_LOOK + self.scan.config.max_message_size as i64;
-        let mut end = None;
-        let mut at = from + 1;
-        while at < self.end_of_files.min(end.unwrap_or(from) + max_gap) {
-            if self.may_begin_at(at, at)?
-                && let Some(size) = self.scanner.peek(at, size_of::<i32>())?.first_chunk()
-            {
-                at += i64::from(i32::from_be_bytes(*size));
-                end = Some(at);
-                continue;
-            }
-            // The next head has the first byte of a magic number.
-            let bytes = self.scanner.peek(at, 1 << 16)?;
-            if bytes.is_empty() {
-                break;
-            }
-            let rest = bytes.get(MAGIC_AT + 1..).unwrap_or_default();
-            let skipped =
-                memchr::memchr2(MAGIC_V1.to_be_bytes()[0], MAGIC_V2.to_be_bytes()[0], rest);
-            at += 1 + skipped.unwrap_or(rest.len()) as i64;
+        if end.is_some() || self.has_met_tail {
+            return Ok(end);
         }
-        Ok(end)
+        match self
+            .suspects
+            .first()
+            .filter(|first| !first.bytes.is_empty())
+        {
+            Some(damaged) => Ok(damaged.is_complete().then_some(damaged.range.to.get())),
+            None => self.end_of_next_seal(from),
+        }
     }
 
     /// Whether there is anything but zeros after the end. Searches only a few megabytes.
@@ -727,7 +729,8 @@ fn confirm(
             "damaged part of the commit log: never served"
         );
         // For a deleted topic, not even the queue offset is kept.
-        if let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
+        if suspect.range.record.is_some()
+            && let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && !derived.is_deleted(&record)
         {
             if dispatch {

@@ -1,7 +1,5 @@
 //! What a start needs to put back the end of a replicated log.
 
-use std::ops::Range;
-
 use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
@@ -24,23 +22,18 @@ impl IncompleteWrite {
         let epochs = log_store.epochs_before_start.as_ref()?;
         let at = report.end.get();
         let epoch = epochs.last_epoch(report.end.plus(1));
-        let unrepaired = log_store.unrepaired.parts();
-        let lacks_messages =
-            !epochs.intact || unrepaired.iter().any(|part| is_cut_off(store, part));
+        let damage = log_store.damage();
+        let lacks_messages = !epochs.intact || damage.lost_end().is_some();
         let is_possible = match &report.cut {
             // A cut that replication has asked for is no incomplete write.
             Some(_) => epochs.cut.is_none(),
             // An earlier start may have cut it off, and was then refused for other damage.
-            None => role == StoreRole::Master && !report.clean && !unrepaired.is_empty(),
+            None => {
+                role == StoreRole::Master && !report.clean && damage.first_unrepaired().is_some()
+            }
         };
         (is_possible && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
     }
-}
-
-/// Whether recovery has ended the log before this damaged part.
-#[must_use]
-pub fn is_cut_off(store: &Store, part: &Range<i64>) -> bool {
-    part.start >= store.log().max_offset().get()
 }
 
 /// Undoes the epoch that a master's start has begun, if nothing was appended in it. The store must be closed next.

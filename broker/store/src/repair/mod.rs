@@ -1,13 +1,11 @@
-//! Damage that another member of the broker set may be able to repair. The broker fetches the sound bytes.
+//! Finds damage and repairs it. The broker fetches the sound bytes from another member of its set.
 //!
 //! | module | what |
 //! |---|---|
-//! | `unrepaired` | damage that a start has found. The queues were built without it, so its repair takes another start |
-//! | `unreadable` | damage that a reader has found. The queues are right, so it is repaired while the store is open |
+//! | `check` | checks the log of an open store, and repairs it or gives a part up |
 //! | `end` | an incomplete last record, and the epoch of a repaired end |
 //! | `sound` | finds the sound records beside damage |
 
+pub(crate) mod check;
 pub(crate) mod end;
 pub(crate) mod sound;
-pub(crate) mod unreadable;
-pub(crate) mod unrepaired;

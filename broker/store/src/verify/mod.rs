@@ -34,13 +34,14 @@ use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
 use crate::config::StoreConfig;
 use crate::consume_queue::{Deletions, QueueNames};
-use crate::damage::DamageList;
+use crate::damage::files::{DAMAGED, parse_damaged};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::io::is_in_use;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::scan::Scan;
+use crate::recovery::tail::Tail;
 use crate::recovery::{Derived, RecordPlace, RecoveryProgress, RecoveryReport};
 
 /// Receives a record and returns whether to continue.
@@ -277,7 +278,6 @@ impl StoreReader {
         let mut config = StoreConfig::new(&self.root);
         config.mapped_file_size_commit_log = self.layout.sizes.commit_log_file.unwrap_or(1 << 30);
         let scan = Scan {
-            is_intact_replica: false,
             config: &config,
             files: Arc::clone(&self.layout.log),
             checkpoint: self.checkpoint,
@@ -286,12 +286,13 @@ impl StoreReader {
             end_at_most: i64::MAX,
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
-                    DamageList::parse(&std::fs::read(self.root.join("damaged")).unwrap_or_default())
+                    let bytes = std::fs::read(self.root.join(DAMAGED)).unwrap_or_default();
+                    parse_damaged(&String::from_utf8_lossy(&bytes))
                 }
                 None => Vec::new(),
             },
-            // A store does not say how it was flushed.
-            unacknowledged_from: None,
+            // A report names all damage, also behind the place at which a start would end the log.
+            tail: Tail::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };
         Ok(scan.run(walk, progress)?.report)

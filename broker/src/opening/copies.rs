@@ -1,0 +1,136 @@
+//! What a member of a set does at its start about damage in its log, before any consumer can skip the messages there.
+
+use std::cell::LazyCell;
+
+use minimq_protocol::message::{Verdict, VerifyBody, check};
+use minimq_store::commit_log::scanner::MOST_BESIDE_BODY;
+use minimq_store::internal::{self, DamageState, IncompleteWrite, Patch};
+use minimq_store::{Store, StoreError, StoreRole};
+use tokio::runtime::Handle;
+
+use crate::base::StartError;
+use crate::ha::{LONGEST_COPY, Remedy, own_copy};
+use crate::log::journal::Cause;
+
+use super::{Opened, Opener};
+
+impl Opener<'_> {
+    /// Another member's copy of an incomplete last record. Nobody is waited for, because any kill can leave such a record.
+    pub(super) fn copy_of_incomplete_write(&self, store: &Store) -> Option<Patch> {
+        let IncompleteWrite { at, epoch } = IncompleteWrite::of(store, self.store_config.role)?;
+        let wanted = at..at + (self.store_config.max_message_size + MOST_BESIDE_BODY) as i64;
+        let mut members = self.members(store);
+        let search = async {
+            // A later master has written other records at this offset.
+            members.keep_those_in_epoch(epoch).await;
+            members.copy_of(&wanted).await
+        };
+        let mut copy = Handle::current().block_on(search)?;
+        let len = match check(&copy.patch.bytes, VerifyBody::Crc) {
+            Verdict::Whole(record) if record.physical_offset() == at => record.size(),
+            _ => return None,
+        };
+        copy.patch.bytes.truncate(len);
+        tracing::warn!("{copy}");
+        Some(copy.patch)
+    }
+
+    /// Copies what the other members have, and opens the store again. A copied record of the journal may point to another damaged one.
+    pub(super) fn copy_damaged_parts(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
+        loop {
+            let gaps = opened.journal.gaps();
+            let mut patches = self.patches_for_log(&opened)?;
+            let mut patched = opened.damage().undecided();
+            patched.retain(|part| patches.iter().any(|patch| part.place().contains(&patch.at)));
+            let is_for_journal = patches.is_empty();
+            if is_for_journal {
+                patches = self.patches_for_journal(&opened);
+            }
+            if patches.is_empty() {
+                return Ok(opened);
+            }
+            opened = self.reopen_with(opened, &patches)?;
+            if is_for_journal && opened.journal.gaps() == gaps {
+                return Ok(opened);
+            }
+            let mut unchanged = opened.damage().undecided();
+            unchanged.retain(|part| patched.iter().any(|before| before.place() == part.place()));
+            for part in unchanged {
+                if !self.keys.store.skip_damaged_records {
+                    opened.close()?;
+                    return Err(StartError::Setting(format!(
+                        "the log is still damaged at offset {} after another member's copy was written there. Check the disk. \
+                         Promote that member, which has more messages, or give them up with skipDamagedRecords=true",
+                        part.place().start
+                    )));
+                }
+                internal::give_up(&opened.store, &part)?;
+            }
+        }
+    }
+
+    fn patches_for_log(&self, opened: &Opened) -> Result<Vec<Patch>, StoreError> {
+        let mut parts = opened.damage().undecided();
+        parts.retain(|part| part.state != DamageState::LostEnd || !self.replicates_end());
+        let mut members = LazyCell::new(|| self.members(&opened.store));
+        let mut patches = Vec::new();
+        let mut copied = 0;
+        for part in parts {
+            match Handle::current().block_on(members.decide(&part)) {
+                Remedy::Copy(copy) => {
+                    tracing::warn!("{copy}");
+                    copied += copy.patch.bytes.len() as i64;
+                    patches.push(copy.patch);
+                }
+                Remedy::GiveUp if self.store_config.role == StoreRole::Master => {
+                    internal::give_up(&opened.store, &part)?
+                }
+                // Any other broker goes on asking while it runs.
+                Remedy::GiveUp | Remedy::Wait(_) => {}
+            }
+            if copied >= LONGEST_COPY {
+                break;
+            }
+        }
+        Ok(patches)
+    }
+
+    /// The journal also needs records that recovery has not scanned, or that were given up. If only a record's queue entry is wrong,
+    /// its own bytes make the next start read the log again from there.
+    fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
+        let mut members = LazyCell::new(|| self.members(&opened.store));
+        let mut patches = Vec::new();
+        for gap in opened.journal.gaps() {
+            if gap.cause == Cause::Damaged
+                && let Some(part) = opened.journal.log().damaged_part(&gap)
+                && let Some(copy) = Handle::current()
+                    .block_on(members.copy_of(&part))
+                    .or_else(|| own_copy(&opened.store, &part))
+            {
+                tracing::warn!("{copy}");
+                patches.push(copy.patch);
+            }
+        }
+        patches
+    }
+
+    /// Whether replication brings back the end of this broker's log, as it does after a power cut.
+    fn replicates_end(&self) -> bool {
+        self.store_config.role == StoreRole::Slave || self.keys.insists_on_restore()
+    }
+
+    /// If recovery has cut off a damaged end, the set must know that this broker lacks messages.
+    pub(super) fn leave_end_to_replication(&self, opened: &Opened) -> Result<(), StoreError> {
+        if let Some(lost) = opened.damage().lost_end()
+            && self.replicates_end()
+        {
+            opened
+                .store
+                .log_store()
+                .update_epochs(|own| own.intact = false)?;
+            opened.damage().remove(&lost);
+            opened.damage().save()?;
+        }
+        Ok(())
+    }
+}

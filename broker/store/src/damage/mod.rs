@@ -1,0 +1,107 @@
+//! Damaged parts of the log: what one is, the one `list` of them, and the `files` that keep it over a restart.
+
+pub(crate) mod files;
+pub(crate) mod list;
+
+use std::ops::Range;
+
+use minimq_protocol::message::RecordRef;
+
+use crate::offset::{PhysicalOffset, QueueOffset};
+
+pub use list::DamageList;
+
+/// Disks write or lose whole sectors. So if a write was incomplete, at least this many zero bytes follow each other, or
+/// they reach the start or end of the text.
+pub(crate) const SECTOR: usize = 512;
+
+/// Whether properties look like an incomplete write: they are not UTF-8, start or end with a zero byte, or contain a
+/// whole sector of them. Other zero bytes are unusual, but a producer may have sent them.
+#[must_use]
+pub fn is_torn(properties: &[u8]) -> bool {
+    if simdutf8::basic::from_utf8(properties).is_err() {
+        return true;
+    }
+    if memchr::memchr(0, properties).is_none() {
+        return false;
+    }
+    let at_border = properties.first() == Some(&0) || properties.last() == Some(&0);
+    at_border
+        || properties
+            .split(|byte| *byte != 0)
+            .any(|zeros| zeros.len() >= SECTOR)
+}
+
+/// A damaged part of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedRange {
+    /// Its first byte, which is that of a record.
+    pub from: PhysicalOffset,
+    /// The first byte after it, which is that of the next whole record.
+    pub to: PhysicalOffset,
+    /// The record, if its head is valid.
+    pub record: Option<DamagedRecord>,
+    /// What is wrong.
+    pub reason: String,
+}
+
+impl DamagedRange {
+    pub(crate) fn without_record(place: Range<i64>, reason: impl Into<String>) -> Self {
+        Self {
+            from: PhysicalOffset(place.start),
+            to: PhysicalOffset(place.end),
+            record: None,
+            reason: reason.into(),
+        }
+    }
+
+    fn goes_on_in(&self, next: &Self) -> bool {
+        self.to == next.from && self.record.is_none() && next.record.is_none()
+    }
+
+    pub(crate) fn place(&self) -> Range<i64> {
+        self.from.get()..self.to.get()
+    }
+}
+
+/// Data in the head of a damaged record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedRecord {
+    /// Its topic.
+    pub topic: String,
+    /// Its queue.
+    pub queue_id: i32,
+    /// Its number in the queue.
+    pub queue_offset: QueueOffset,
+}
+
+impl DamagedRecord {
+    pub(crate) fn of(record: &RecordRef<'_>) -> Self {
+        Self {
+            topic: record.topic().to_owned(),
+            queue_id: record.queue_id(),
+            queue_offset: QueueOffset(record.queue_offset()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn properties_are_torn_if_zeros_are_at_an_end_or_fill_a_sector() {
+        let sector = [b"a".as_slice(), &[0; 512], b"b"].concat();
+        for torn in [b"\0a\x01b".as_slice(), b"a\x01b\0", b"a\x01\xff", &sector] {
+            assert!(is_torn(torn), "{torn:?}");
+        }
+        for sound in [
+            b"".as_slice(),
+            b"a\x01b\x02c\x01d\x02",
+            b"a\x01b\0b",
+            "名\u{1}值".as_bytes(),
+        ] {
+            assert!(!is_torn(sound), "{sound:?}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The file `abort`. A clean stop removes it. Otherwise it tells the next start what the crash can have done to the log.
+//!
+//! Its one line has `flushDiskType` and the machine's boot id, separated by a tab. RocketMQ and earlier releases ignore the content.
+
+use crate::config::{FlushDiskType, StoreConfig};
+use crate::error::StoreError;
+use crate::io::Disk;
+use crate::small_file::{Sum, read_text, split_sum, with_sum};
+
+const FILE: &str = "abort";
+const SYNC_FLUSH: &str = "SYNC_FLUSH";
+
+/// How the last run has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    Clean,
+    /// The machine has kept running, and with it the page cache.
+    Kill,
+    /// The machine has started anew.
+    PowerCut,
+    /// One of the two.
+    Crash,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastRun {
+    pub(crate) stop: Stop,
+    pub(crate) had_sync_flush: bool,
+}
+
+impl LastRun {
+    pub(crate) fn read(disk: &dyn Disk, config: &StoreConfig) -> Self {
+        let untold = |stop| Self {
+            stop,
+            had_sync_flush: config.flush_disk_type == FlushDiskType::SyncFlush,
+        };
+        match read_text(disk, &config.store_path_root_dir.join(FILE)) {
+            Ok(None) => untold(Stop::Clean),
+            Ok(Some(text)) => Self::parse(&text, &disk.boot_id()).unwrap_or(untold(Stop::Crash)),
+            Err(_) => untold(Stop::Crash),
+        }
+    }
+
+    fn parse(text: &str, present_boot: &str) -> Option<Self> {
+        let (line, Sum::Right) = split_sum(text) else {
+            return None;
+        };
+        let (flush, boot) = line.lines().next()?.split_once('\t')?;
+        let stop = match boot {
+            // Only Linux has boot ids.
+            "" => Stop::Crash,
+            _ if boot == present_boot => Stop::Kill,
+            _ => Stop::PowerCut,
+        };
+        Some(Self {
+            stop,
+            had_sync_flush: flush == SYNC_FLUSH,
+        })
+    }
+}
+
+/// Creates the file.
+pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), StoreError> {
+    let root = &config.store_path_root_dir;
+    let path = root.join(FILE);
+    let file = disk
+        .create(&path)
+        .map_err(|error| StoreError::io(&path, "create", error))?;
+    let flush = match config.flush_disk_type {
+        FlushDiskType::SyncFlush => SYNC_FLUSH,
+        FlushDiskType::AsyncFlush => "ASYNC_FLUSH",
+    };
+    let text = with_sum(&format!("{flush}\t{}\n", disk.boot_id()));
+    let written = file
+        .set_len(0)
+        .and_then(|()| file.write_all_at(text.as_bytes(), 0))
+        .and_then(|()| file.sync_data());
+    // A full disk must not stop the start. The next one then knows only that there was a crash.
+    if let Err(error) = written {
+        tracing::warn!(%error, path = %path.display(), "the file stays empty");
+    }
+    disk.sync_folder(root)
+        .map_err(|error| StoreError::io(root, "sync", error))
+}

@@ -1,0 +1,165 @@
+//! Damage in the log of an open store. A start checks only the last files, and a disk can lose data at any time.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_protocol::message::{RecordRef, VerifyBody};
+
+use super::sound::Search;
+use crate::commit_log::CommitLog;
+use crate::commit_log::scanner::{LONGEST_RECORD, LogScanner, Step};
+use crate::damage::list::{DamageState, DamagedPart};
+use crate::damage::{DamagedRange, DamagedRecord};
+use crate::error::StoreError;
+use crate::mend::Patch;
+use crate::offset::PhysicalOffset;
+use crate::store::Store;
+
+/// Checks the records that begin in a range, whose start must be that of a record. Calls `visit` for the sound ones, and lists the
+/// damage. Returns the start of the first record that it has not checked.
+pub(crate) fn check_log(
+    store: &Store,
+    range: Range<i64>,
+    visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
+) -> Result<i64, StoreError> {
+    let (log, damage) = (store.log(), store.log_store().damage());
+    let end = log.max_offset().get();
+    let files = Arc::new(log.files_in(range.start, end));
+    let from = range.start.max(log.min_offset().get());
+    let mut scanner = LogScanner::over_files(Arc::clone(&files), from, VerifyBody::Crc);
+    while scanner.position() < range.end.min(end) {
+        let at = scanner.position();
+        if let Some(listed) = damage.part_at(PhysicalOffset(at)) {
+            scanner.seek(listed.place().end);
+            continue;
+        }
+        let (size, record, reason) = match scanner.step(end)? {
+            Step::Record(record) => {
+                visit(&record)?;
+                continue;
+            }
+            Step::EndOfFile => continue,
+            Step::CaughtUp => (None, None, "a file of the log is missing".into()),
+            Step::Damaged {
+                size,
+                record,
+                reason,
+            } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
+            Step::Nothing { reason, .. } => (None, None, reason),
+        };
+        let queued_in = |range| store.queues().record_starts(&range);
+        let to = match size {
+            Some(size) => at + size as i64,
+            None => Search::new(&files)
+                .end_of_hole(at, end, |_| true, queued_in)?
+                .unwrap_or(end),
+        };
+        tracing::error!(from = at, to, reason, "damaged part of the commit log");
+        let found = DamagedRange {
+            record,
+            ..DamagedRange::without_record(at..to, reason)
+        };
+        damage.add(found, DamageState::Waiting);
+        scanner.seek(to);
+    }
+    Ok(scanner.position())
+}
+
+/// Lists the damage in a range that may begin anywhere.
+///
+/// # Errors
+/// When a queue cannot be read.
+pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
+    let log = store.log();
+    let range = range.start..range.end.min(log.max_offset().get());
+    // Only a scan from the start of the file is certain to meet the real records. But that may be long, so it needs a suspicion.
+    let file_start = range.start - range.start % log.file_size();
+    let near = range.start - LONGEST_RECORD as i64;
+    if near > file_start {
+        let mut search = Search::new(&Arc::new(log.files_in(near, range.end)));
+        if let Some(first) = search.next_record(near..range.start + 1, |_| true)?
+            && range.end <= file_start + log.file_size()
+            && search.break_of_chain(first.start..range.end)?.is_none()
+        {
+            return Ok(());
+        }
+    }
+    check_log(store, file_start..range.end, &mut |_| Ok(())).map(drop)
+}
+
+/// Checks the log where readers have found no sound record.
+///
+/// # Errors
+/// When a queue cannot be read.
+pub fn check_reports(store: &Store) -> Result<(), StoreError> {
+    let mut checked = 0;
+    for at in store.log_store().damage().take_reports() {
+        let from = checked.max(at - at % store.log().file_size());
+        checked = check_log(store, from..at + 1, &mut |_| Ok(()))?;
+    }
+    // The reader may have kept a block that it read just before a repair.
+    store.reader().forget_blocks();
+    Ok(())
+}
+
+/// The bytes of a range in one file, with zeros for those that cannot be read.
+#[must_use]
+pub fn salvage(log: &CommitLog, range: Range<i64>) -> Bytes {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    if let Some(file) = log.file_at(range.start) {
+        file.salvage(range.start, &mut bytes);
+    }
+    bytes.into()
+}
+
+/// Writes sound records over a damaged part, or over a stretch of it. A part that a start has found stays listed for the next start.
+///
+/// # Errors
+/// When the disk fails.
+pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), StoreError> {
+    let place = patch.place();
+    let files = store.log().files_in(place.start, place.end);
+    patch.write_to(&files)?;
+    store.reader().forget_blocks();
+    if part.state == DamageState::Waiting {
+        let mut search = Search::new(&Arc::new(files));
+        if search.break_of_chain(place.clone())?.is_some() {
+            let reason = format!(
+                "a copy was written at offset {}, but cannot be read back: check the disk",
+                place.start
+            );
+            return Err(StoreError::io(
+                "the log",
+                "repair",
+                std::io::Error::other(reason),
+            ));
+        }
+        store.log_store().damage().remove(&place);
+    }
+    Ok(())
+}
+
+/// Goes on without a damaged part.
+///
+/// # Errors
+/// When that cannot be noted.
+pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
+    let (damage, place) = (store.log_store().damage(), part.place());
+    tracing::error!(
+        "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the messages there",
+        place.start,
+        place.end
+    );
+    match part.state {
+        DamageState::Waiting | DamageState::Skipped => damage.set_state(part, DamageState::Skipped),
+        DamageState::Unrepaired | DamageState::GivenUp => {
+            damage.set_state(part, DamageState::GivenUp)
+        }
+        DamageState::LostEnd => {
+            store.log_store().note_lost_end(place.start)?;
+            damage.remove(&place);
+        }
+    }
+    damage.save()
+}

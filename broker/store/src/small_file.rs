@@ -1,0 +1,69 @@
+//! The small files in the store's root folder, which are read and replaced as a whole.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::error::StoreError;
+use crate::io::{Disk, DiskFile};
+
+/// What the last line of a text file, `sum` and a CRC-32, says about the lines before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sum {
+    Right,
+    Wrong,
+    /// An earlier release or a person has written the file.
+    Missing,
+}
+
+/// Adds the line `sum`.
+pub(crate) fn with_sum(lines: &str) -> String {
+    format!("{lines}sum\t{:08x}\n", crc32fast::hash(lines.as_bytes()))
+}
+
+/// Takes the line `sum` off a text, and checks it.
+pub(crate) fn split_sum(text: &str) -> (&str, Sum) {
+    let last_line_at = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
+    let (lines, last_line) = text.split_at(last_line_at);
+    // In the file `queues`, a line with more fields belongs to a topic that is called `sum`.
+    let stated = last_line.trim_end().strip_prefix("sum\t");
+    let Some(stated) = stated.filter(|stated| !stated.contains('\t')) else {
+        return (text, Sum::Missing);
+    };
+    match u32::from_str_radix(stated, 16) == Ok(crc32fast::hash(lines.as_bytes())) {
+        true => (lines, Sum::Right),
+        false => (lines, Sum::Wrong),
+    }
+}
+
+/// The text of a file, if it exists.
+pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
+    if !disk.exists(path) {
+        return Ok(None);
+    }
+    let bytes = disk.open(path).and_then(|file| read_all(&file));
+    let bytes = bytes.map_err(|error| StoreError::io(path, "read", error))?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Reads a small file.
+pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
+    let len = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
+/// Replaces a small file. After a crash, either the old or the new content is there.
+pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    let temporary = path.with_extension("tmp");
+    let folder = path.parent().unwrap_or(Path::new("."));
+    (|| {
+        let file = disk.create(&temporary)?;
+        file.set_len(0)?;
+        file.write_all_at(content, 0)?;
+        file.sync_data()?;
+        disk.rename(&temporary, path)?;
+        disk.sync_folder(folder)
+    })()
+    .map_err(|error| StoreError::io(path, "replace", error))
+}

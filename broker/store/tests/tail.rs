@@ -1,0 +1,203 @@
+//! Where a start ends the log, and where it goes on behind damage.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use minimq_protocol::message::{MessageView, RecordFields};
+use minimq_store::internal::{self, stranded_records};
+use minimq_store::io::{Disk, Operation, SimulatedDisk};
+use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
+
+use crate::support::store::{append, bodies, log_bytes};
+use crate::support::{message, small_config};
+
+const LOG: &str = "/s/commitlog/00000000000000000000";
+
+fn try_open(config: &StoreConfig, disk: &SimulatedDisk) -> Result<Store, StoreError> {
+    Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {})
+}
+
+fn open(disk: &SimulatedDisk) -> Store {
+    try_open(&small_config("/s"), disk).unwrap()
+}
+
+fn change(disk: &SimulatedDisk, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = disk.content(Path::new(path)).unwrap();
+    change(&mut bytes);
+    disk.put(Path::new(path), bytes);
+}
+
+fn place(record: &AppendResult) -> std::ops::Range<usize> {
+    record.physical_offset.get() as usize..record.end().get() as usize
+}
+
+fn send(store: &Store, body: &str) -> AppendResult {
+    append(store, message("T", 0, body.as_bytes(), "TAGS\u{1}a"))
+}
+
+fn flush(store: &Store) {
+    store.log_store().flush().unwrap();
+    store.log_store().checkpoint().write().unwrap();
+}
+
+/// A running store with the flushed messages a and b, and then c and d. Its queues are not on disk.
+fn written(is_member: bool) -> (SimulatedDisk, Store, [AppendResult; 4]) {
+    let disk = internal::disk_without_threads();
+    let store = open(&disk);
+    if is_member {
+        store
+            .log_store()
+            .take_part(minimq_store::StoreRole::Master)
+            .unwrap();
+    }
+    let [a, b] = ["a", "b"].map(|body| send(&store, body));
+    flush(&store);
+    let [c, d] = ["c", "d"].map(|body| send(&store, body));
+    (disk, store, [a, b, c, d])
+}
+
+#[test]
+fn after_a_power_cut_the_log_ends_at_the_first_unflushed_damage_in_every_role() {
+    // The flush mode of the last run counts, not that of this start.
+    for flush_disk_type in [FlushDiskType::AsyncFlush, FlushDiskType::SyncFlush] {
+        for is_member in [false, true] {
+            let (disk, _store, [_, _, c, d]) = written(is_member);
+            let disk = disk.cut(|| true);
+            change(&disk, LOG, |log| log[place(&c)][88] = 0);
+            let tail =
+                disk.content(Path::new(LOG)).unwrap()[place(&c).start..place(&d).end].to_vec();
+            let store = try_open(
+                &StoreConfig {
+                    flush_disk_type,
+                    ..small_config("/s")
+                },
+                &disk,
+            )
+            .unwrap();
+
+            assert_eq!(bodies(&store, "T", 0), ["a", "b"]);
+            let damage = store.log_store().damage();
+            assert_eq!((damage.ranges(), damage.undecided()), (vec![], vec![]));
+            assert_eq!(stranded_records(&store), None);
+            let copy = format!("/s/cut/{:020}", place(&c).start);
+            assert_eq!(disk.content(Path::new(&copy)), Some(tail));
+            assert!(store.log_store().epochs().is_none_or(|own| !own.intact));
+        }
+    }
+}
+
+#[test]
+fn a_start_after_a_power_cut_needs_no_room_for_a_copy() {
+    let (disk, _store, [_, _, c, _]) = written(false);
+    let disk = disk.cut(|| true);
+    change(&disk, LOG, |log| log[place(&c)][88] = 0);
+    for path in ["cut", "abort"] {
+        disk.fail(Operation::Write, path, 28);
+    }
+    assert_eq!(bodies(&open(&disk), "T", 0), ["a", "b"]);
+}
+
+#[test]
+fn a_write_that_a_kill_has_torn_raises_no_alarm_and_does_not_bar_an_election() {
+    for is_member in [false, true] {
+        let (disk, _store, [.., d]) = written(is_member);
+        for written_len in 0..place(&d).len() {
+            let disk = internal::disk_after_kill(&disk);
+            change(&disk, LOG, |log| log[place(&d)][written_len..].fill(0));
+            let store = open(&disk);
+            assert_eq!(bodies(&store, "T", 0), ["a", "b", "c"], "{written_len}");
+            assert_eq!(stranded_records(&store), None, "{written_len}");
+            assert_eq!(store.log_store().damage().undecided(), []);
+            assert!(store.log_store().epochs().is_none_or(|own| own.intact));
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
+    let (disk, _store, records) = written(false);
+    for (number, record) in records.iter().enumerate() {
+        let mut others = vec!["a", "b", "c", "d"];
+        others.remove(number);
+        for at in place(record) {
+            let disk = internal::disk_after_kill(&disk);
+            change(&disk, LOG, |log| log[at] ^= 4);
+            let store = open(&disk);
+            let case = format!("byte {} of record {number}", at - place(record).start);
+            assert_eq!(bodies(&store, "T", 0), others, "{case}");
+            let has_hole = !store.log_store().damage().ranges().is_empty();
+            assert!(has_hole || stranded_records(&store).is_some(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_log_that_is_shorter_than_it_was_raises_an_alarm_until_the_operator_ends_it() {
+    let (disk, store, [_, b, ..]) = written(false);
+    store.close().unwrap();
+    change(&disk, LOG, |log| log[place(&b).start..].fill(0));
+    open(&disk).close().unwrap();
+    let store = open(&disk);
+    let note = format!("/s/cut/{:020}.stranded", place(&b).start);
+    assert!(stranded_records(&store).unwrap().contains(&note));
+    disk.remove_file(Path::new(&note)).unwrap();
+    assert_eq!(stranded_records(&store), None);
+}
+
+#[test]
+fn an_end_that_cannot_be_read_is_not_cut() {
+    let (disk, store, _) = written(false);
+    store.close().unwrap();
+    disk.fail(Operation::Read, LOG, 5);
+    let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
+    assert!(refusal.to_string().contains("Check the disk"), "{refusal}");
+    disk.heal();
+    assert_eq!(bodies(&open(&disk), "T", 0), ["a", "b", "c", "d"]);
+}
+
+#[test]
+fn records_that_a_body_imitates_are_not_believed() {
+    const BODY_AT: i64 = 88;
+    for is_flushed in [false, true] {
+        let (disk, store, [a, .., d]) = written(false);
+        let model = MessageView::parse(log_bytes(&store, 0)[place(&a)].to_vec().into()).unwrap();
+        let mut body = b"__CRC32#\x010000000000\x02".to_vec();
+        for queue_offset in 0..3 {
+            let imitation = RecordFields {
+                topic: "Imitated",
+                queue_offset,
+                physical_offset: d.end().get() + BODY_AT + body.len() as i64,
+                ..model.fields()
+            };
+            let mut bytes = vec![0; imitation.encoded_len()];
+            imitation.encode_into(&mut bytes).unwrap();
+            body.extend(bytes);
+        }
+        let carrier = append(&store, message("T", 0, &body, ""));
+        send(&store, "e");
+        if is_flushed {
+            flush(&store);
+        }
+        let disk = internal::disk_after_kill(&disk);
+        change(&disk, LOG, |log| log[place(&carrier)][..40].fill(0xFF));
+        let store = open(&disk);
+        assert_eq!(bodies(&store, "Imitated", 0), [""; 0]);
+        assert_eq!(bodies(&store, "T", 0).len(), 4 + usize::from(is_flushed));
+    }
+}
+
+#[test]
+fn a_list_of_damage_with_a_wrong_sum_hides_nothing_and_one_without_a_sum_is_read() {
+    let (disk, store, [_, b, ..]) = written(false);
+    store.close().unwrap();
+    change(&disk, LOG, |log| log[place(&b)].fill(0));
+    open(&disk).close().unwrap();
+    change(&disk, "/s/damaged", |text| text[0] ^= 1);
+    let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
+    assert!(refusal.to_string().contains("checksum"), "{refusal}");
+    change(&disk, "/s/damaged", |text| {
+        text[0] ^= 1;
+        text.truncate(text.len() - "sum\t01234567\n".len());
+    });
+    assert_eq!(bodies(&open(&disk), "T", 0), ["a", "c", "d"]);
+}
