@@ -73,6 +73,7 @@ impl Broker {
         for (kind, reason) in [
             // Only the readers of the damaged records wait.
             (Kind::Store, unreadable_part),
+            (Kind::Store, self.scrub.error()),
             (Kind::Access, self.replication.why_users_unstored()),
             (Kind::Catalog, self.catalog.warning()),
             // All members share the archive. If its outage made them unready, it would stop every topic.
@@ -99,6 +100,7 @@ impl Broker {
 
     fn check_risks(&self, problems: &mut ProblemList) {
         problems.add(Warning, Kind::Disk, disk_warning(&self.store));
+        problems.add(Warning, Kind::Store, self.scrub.warning(&self.store));
         problems.add(Warning, Kind::Replication, self.role.warning(&self.config));
         let tls = self.config.get().client_tls();
         problems.extend(security_warnings(self.access.as_deref(), &tls));

@@ -28,6 +28,7 @@ use crate::consume::receive::Receives;
 use crate::consume::retries::Retries;
 use crate::ha::{Forwarding, Master, Replication, Role};
 use crate::log::Log;
+use crate::log::scrub::Scrub;
 use crate::log::slaves::Slaves;
 use crate::metadata::{Metadata, Registration};
 use crate::produce::Sends;
@@ -61,6 +62,8 @@ pub struct Broker {
     pub store: Arc<Store>,
     /// Whether its set has worked since this start.
     pub(crate) has_worked: AtomicBool,
+    /// How far the store is checked, and what was found.
+    pub(crate) scrub: Scrub,
     /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.

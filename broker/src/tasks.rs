@@ -59,6 +59,7 @@ impl Broker {
             Box::pin(self.retention.clone().keep_expiring(Tier::Archive)),
             Box::pin(self.sends.dedup.clone().keep_windows(self.stopping.clone())),
             Box::pin(watch_slaves(self.clone())),
+            Box::pin(scrub_store(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
             Box::pin(self.replication.clone().keep_repairing()),
             Box::pin(self.catalog.clone().keep_following()),
@@ -113,6 +114,13 @@ async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
     broker
         .stopping
         .run_until_cancelled(check.repeat(&broker.registration))
+        .await;
+}
+
+async fn scrub_store(broker: Arc<Broker>) {
+    broker
+        .scrub
+        .repeat(&broker.store, &broker.config, &broker.stopping)
         .await;
 }
 

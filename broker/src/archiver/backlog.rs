@@ -61,17 +61,17 @@ impl Archiver {
                 None => {
                     let mut cursor = self.cursor_at(queue.clone(), from)?;
                     if let Some(entry) = cursor
-                        .peek()?
+                        .peek(self.store.reader())?
                         .filter(|entry| entry.physical_offset < backlog.first_at)
                     {
                         backlog.first_at = entry.physical_offset;
-                        first = Some((PhysicalOffset(entry.physical_offset), entry.size as usize));
+                        first = Some((queue.clone(), cursor.offset()));
                     }
                     (cursor.offset(), cursor)
                 }
             };
             while backlog.bytes < enough
-                && let Some(entry) = cursor.peek()?
+                && let Some(entry) = cursor.peek(self.store.reader())?
             {
                 backlog.bytes += entry.size as u64;
                 cursor.advance();
@@ -81,8 +81,8 @@ impl Archiver {
                 .counted
                 .insert(queue.queue_id(), start..cursor.offset());
         }
-        if let Some(place) = first {
-            let record = self.store.reader().records(&[place])?.pop().flatten();
+        if let Some((queue, offset)) = first {
+            let record = self.store.reader().checked_record(&queue, offset, None)?;
             backlog.first_ms = record
                 .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
         }
@@ -100,7 +100,7 @@ impl Archiver {
         if cursor.offset() >= archived.end {
             return Ok(cursor);
         }
-        cursor.peek()?;
+        cursor.peek(self.store.reader())?;
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 

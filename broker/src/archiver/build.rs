@@ -7,7 +7,6 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use minimq_archive::{QueueRange, Segment, SegmentWriter};
-use minimq_protocol::message::RecordRef;
 use minimq_store::internal::{QueueCursor, sparse_records};
 use minimq_store::{PhysicalOffset, StoreError};
 
@@ -74,8 +73,20 @@ impl Archiver {
             .archived
             .look(topic, |entry| (entry.end(), entry.queues.clone()));
         let (follows, listed_queues) = listed.unwrap_or_default();
+        let reader = self.store.reader();
+        let corrected = reader.corrected_entries();
         let mut shares = self.empty_shares(topic, within.start)?;
-        let Some(log) = self.fill(topic, &mut shares, below, max_bytes)? else {
+        let log = self.fill(&mut shares, below, max_bytes)?;
+        shares
+            .iter()
+            .try_for_each(|share| share.cursor.check(reader))?;
+        // A damaged entry may have put a message outside of the segment's part of the log, where no later segment looks for it.
+        if reader.corrected_entries() != corrected {
+            return Err(Refusal::error(
+                "damaged queue entries have been corrected meanwhile",
+            ));
+        }
+        let Some(log) = log else {
             return Ok(None);
         };
         let mut ends: BTreeMap<i32, i64> = listed_queues
@@ -132,6 +143,7 @@ impl Archiver {
         for queue in queues {
             let queue_id = queue.queue_id();
             let cursor = self.cursor_at(queue, from)?;
+            cursor.check(self.store.reader())?;
             let offsets = cursor.offset()..cursor.offset();
             shares.push(Share {
                 queue_id,
@@ -149,7 +161,6 @@ impl Archiver {
     /// Reads the records of one segment from the log below an offset. Returns the part of the log that they lie in.
     fn fill(
         &self,
-        topic: &str,
         shares: &mut [Share],
         below: i64,
         mut room: usize,
@@ -157,7 +168,7 @@ impl Archiver {
         let head = |share: &mut Share, index: usize| {
             let entry = share
                 .cursor
-                .peek()?
+                .peek(self.store.reader())?
                 .filter(|entry| entry.physical_offset < below);
             Ok::<_, StoreError>(
                 entry.map(|entry| Reverse((entry.physical_offset, entry.size as usize, index))),
@@ -190,7 +201,9 @@ impl Archiver {
             {
                 let share = &mut shares[index];
                 let record =
-                    record.filter(|record| is_message(record, (topic, share.queue_id, offset)));
+                    self.store
+                        .reader()
+                        .checked_record(share.cursor.queue(), offset, record)?;
                 // The length in the entry of a damaged record may be wrong, and must not cover the next record.
                 let length = record.as_ref().map_or(1, Bytes::len);
                 log.get_or_insert(at.get()..at.get()).end = at.get() + length as i64;
@@ -204,10 +217,4 @@ impl Archiver {
         }
         Ok(log)
     }
-}
-
-/// Whether a record has this topic, queue id and queue offset. The queue's entry may be wrong, and old records have no seal.
-fn is_message(record: &[u8], expected: (&str, i32, i64)) -> bool {
-    RecordRef::parse_slice(record)
-        .is_ok_and(|record| (record.topic(), record.queue_id(), record.queue_offset()) == expected)
 }

@@ -64,6 +64,9 @@ minimq_common::config! {
         max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Maximum memory for the members of groups and their subscriptions.
         max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        /// Rate at which the scrub reads the whole log again and again, to find damage in it, in the queues and in the index. Raise it if a
+        /// pass takes longer than messages are kept. 0 switches the scrub off.
+        scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond", mutable, range(ByteSize(0)..=ByteSize(1 << 34));
         /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest topics get shorter windows.
         max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
         /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin setConsumeMode`

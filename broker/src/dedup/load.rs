@@ -45,7 +45,7 @@ impl Dedup {
             let queues = sources
                 .iter()
                 .flat_map(|topic| self.store.queues().of_topic(topic));
-            match NewestFirst::new(queues) {
+            match NewestFirst::new(&self.store, queues) {
                 Ok(queues) => loads.push(Load {
                     queues,
                     begins_ms,
@@ -97,12 +97,8 @@ impl Load {
     fn read_chunk(&mut self, dedup: &Dedup) -> Result<(), StoreError> {
         let earliest_ms = self.begins_ms.values().copied().min();
         let mut newest_ms = None;
-        let chunk = self.queues.next_chunk()?;
-        // In the order of the log, neighbours take one read.
-        let places: Vec<_> = chunk.iter().rev().map(|(place, _)| *place).collect();
-        let records = minimq_store::internal::sound_records(&dedup.store, &places)?;
-        for (record, (_, queue)) in records.into_iter().rev().zip(chunk) {
-            let record = record.and_then(|record| MessageView::parse(record).ok());
+        for (record, queue) in self.queues.next_chunk(&dedup.store)? {
+            let record = MessageView::parse(record).ok();
             let Some(record) = record.filter(|record| record.physical_offset() < self.below) else {
                 continue;
             };

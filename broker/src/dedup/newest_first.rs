@@ -4,9 +4,10 @@
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::consume_queue::entry::entries;
-use minimq_store::{Blocking, PhysicalOffset, ReadError, StoreError};
+use minimq_store::internal::sound_records;
+use minimq_store::{PhysicalOffset, Store, StoreError};
 
 /// Entries that are read from a queue at once.
 const ENTRIES_AT_ONCE: i64 = 128;
@@ -14,10 +15,15 @@ const ENTRIES_AT_ONCE: i64 = 128;
 const CHUNK_RECORDS: usize = 1024;
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// The log offset and the length of a record.
-type Place = (PhysicalOffset, usize);
+/// Where a record is, in the log and in its queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    at: PhysicalOffset,
+    len: usize,
+    offset: i64,
+}
 
-/// The places of the records of some queues, against the order of the log.
+/// The records of some queues, against the order of the log.
 pub(super) struct NewestFirst {
     cursors: Vec<Cursor>,
     /// The next place of each queue, with the queue's index.
@@ -34,33 +40,29 @@ struct Cursor {
 }
 
 impl Cursor {
-    fn next(&mut self) -> Result<Option<Place>, StoreError> {
-        let mut bytes = Vec::new();
+    fn next(&mut self, store: &Store) -> Result<Option<Place>, StoreError> {
         while self.places.is_empty() && self.read_from > self.queue.min_offset() {
             let end = self.read_from;
             self.read_from = self.queue.min_offset().max(end - ENTRIES_AT_ONCE);
-            let mut next = self.read_from;
-            // A read stops at the end of a file.
-            while next < end {
-                let read =
-                    self.queue
-                        .read(next, (end - next) as usize, &mut bytes, Blocking::Allowed);
-                read.map_err(ReadError::into_store_error)?;
-                next += entries(&bytes).count().max(1) as i64;
-                let of_messages =
-                    entries(&bytes).filter(|entry| entry.is_written() && !entry.is_filler());
-                self.places.extend(
-                    of_messages
-                        .map(|entry| (PhysicalOffset(entry.physical_offset), entry.size as usize)),
-                );
-            }
+            let entries = store.reader().entries(&self.queue, self.read_from..end)?;
+            let of_messages = (self.read_from..)
+                .zip(entries)
+                .filter(|(_, entry)| !entry.is_filler());
+            self.places.extend(of_messages.map(|(offset, entry)| Place {
+                at: PhysicalOffset(entry.physical_offset),
+                len: entry.size as usize,
+                offset,
+            }));
         }
         Ok(self.places.pop())
     }
 }
 
 impl NewestFirst {
-    pub(super) fn new(queues: impl Iterator<Item = Arc<ConsumeQueue>>) -> Result<Self, StoreError> {
+    pub(super) fn new(
+        store: &Store,
+        queues: impl Iterator<Item = Arc<ConsumeQueue>>,
+    ) -> Result<Self, StoreError> {
         let mut cursors = Vec::new();
         let mut heads = BinaryHeap::new();
         for (index, queue) in queues.enumerate() {
@@ -70,26 +72,46 @@ impl NewestFirst {
                 places: Vec::new(),
                 is_closed: false,
             };
-            heads.extend(cursor.next()?.map(|place| (place, index)));
+            heads.extend(cursor.next(store)?.map(|place| (place, index)));
             cursors.push(cursor);
         }
         Ok(Self { cursors, heads })
     }
 
-    /// The next places, each with the index of its queue. There are none at the end.
-    pub(super) fn next_chunk(&mut self) -> Result<Vec<(Place, usize)>, StoreError> {
+    /// The next sound records, each with the index of its queue.
+    pub(super) fn next_chunk(&mut self, store: &Store) -> Result<Vec<(Bytes, usize)>, StoreError> {
+        let chunk = self.next_places(store)?;
+        // In the order of the log, neighbours take one read.
+        let places: Vec<_> = chunk
+            .iter()
+            .rev()
+            .map(|(place, _)| (place.at, place.len))
+            .collect();
+        let found = sound_records(store, &places)?.into_iter().rev();
+        let records = found.zip(chunk).filter_map(|(found, (place, index))| {
+            let record =
+                store
+                    .reader()
+                    .checked_record(&self.cursors[index].queue, place.offset, found);
+            // Sends wait for the window, so it does without a record that waits for its repair.
+            Some((record.ok()??, index))
+        });
+        Ok(records.collect())
+    }
+
+    fn next_places(&mut self, store: &Store) -> Result<Vec<(Place, usize)>, StoreError> {
         let mut chunk = Vec::new();
         let mut bytes = 0;
         while chunk.len() < CHUNK_RECORDS
             && bytes < CHUNK_BYTES
-            && let Some((place @ (_, len), index)) = self.heads.pop()
+            && let Some((place, index)) = self.heads.pop()
         {
             let cursor = &mut self.cursors[index];
             if !cursor.is_closed {
-                bytes += len;
+                bytes += place.len;
                 chunk.push((place, index));
                 self.heads
-                    .extend(cursor.next()?.map(|place| (place, index)));
+                    .extend(cursor.next(store)?.map(|place| (place, index)));
             }
         }
         Ok(chunk)

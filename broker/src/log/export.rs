@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::DataVersion;
-use minimq_protocol::json::Flavour::Fastjson;
+use minimq_protocol::json::Flavour::{self, Fastjson};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::log::exports::{DELAYS, GROUPS, OFFSETS, TOPICS};
+use crate::state::Tables;
 
 use super::Log;
 
@@ -98,12 +99,7 @@ impl Log {
             return false;
         }
         let content = || {
-            let content = match name {
-                TOPICS => self.tables().topics.to_body().to_json_pretty(Fastjson),
-                GROUPS => self.tables().groups.to_body().to_json_pretty(Fastjson),
-                OFFSETS => self.tables().offsets.to_wrapper().to_json_pretty(Fastjson),
-                _ => self.tables().delay.to_wrapper().to_json_pretty(Fastjson),
-            };
+            let content = table_json(self.tables(), name, Fastjson);
             // RocketMQ would trust a progress whose messages a power cut has removed. The store logs a failed sync.
             if matches!(name, OFFSETS | DELAYS) {
                 let _ = self.store.log_store().flush();
@@ -130,5 +126,15 @@ impl Log {
     fn save_filters(&self) {
         let keep_ms = self.config.get().broker.filter_data_clean_time_span;
         self.tables().filters.save(self.clock.now_ms(), keep_ms);
+    }
+}
+
+/// The content of the file with this name.
+pub(super) fn table_json(tables: &Tables, name: &str, flavour: Flavour) -> Vec<u8> {
+    match name {
+        TOPICS => tables.topics.to_body().to_json_pretty(flavour),
+        GROUPS => tables.groups.to_body().to_json_pretty(flavour),
+        OFFSETS => tables.offsets.to_wrapper().to_json_pretty(flavour),
+        _ => tables.delay.to_wrapper().to_json_pretty(flavour),
     }
 }

@@ -1,5 +1,6 @@
 //! Reads tables from their files at a start, if somebody else has written them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use minimq_common::atomic_file::AtomicFileError;
@@ -7,6 +8,8 @@ use minimq_common::user_text;
 use minimq_protocol::body::{
     ConsumerOffsetWrapper, DataVersion, DelayOffsetWrapper, SubscriptionGroupConfig, TopicConfig,
 };
+use minimq_protocol::json::Flavour;
+use serde_json::Value;
 
 use crate::base::{decode_table, read_saved};
 use crate::config::BrokerConfig;
@@ -14,10 +17,11 @@ use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Entries, Item, Table, system_groups, system_topics};
 
+use super::export::table_json;
 use super::exports::legacy;
 
-/// How many of the items that a file removes are logged.
-const NAMED: usize = 20;
+/// How many of the changes that a file makes are logged.
+const NAMED: usize = 100;
 
 /// Replaces each table whose file somebody else has written, and all of them if the log has no journal.
 pub(crate) fn take_files(
@@ -44,6 +48,11 @@ pub(crate) fn take_files(
         if has_journal && !replaces_table(name, &path, exports, keys) {
             continue;
         }
+        let content = || {
+            serde_json::from_slice::<Value>(&table_json(tables, name, Flavour::Standard))
+                .unwrap_or_default()
+        };
+        let before = has_journal.then(content);
         journal.replace_tables(|| {
             match name {
                 TOPICS => take_table(exports, name, &tables.topics, system_topics(keys), now_ms)?,
@@ -57,8 +66,41 @@ pub(crate) fn take_files(
             }
             Ok::<(), AtomicFileError>(())
         })?;
+        if let Some(before) = before {
+            log_changes(&path, &before, &content());
+        }
     }
     Ok(())
+}
+
+/// No checksum tells an edit from damage, so an operator has to see what a file has changed.
+fn log_changes(path: &Path, before: &Value, after: &Value) {
+    let mut changes = Vec::new();
+    list_changes("", before, after, &mut changes);
+    changes.retain(|change| !change.starts_with("/dataVersion"));
+    if !changes.is_empty() {
+        let some = changes[..changes.len().min(NAMED)].join("; ");
+        tracing::warn!(path = %path.display(), count = changes.len(), "the file changes values of the journal: {some}");
+    }
+}
+
+fn list_changes(place: &str, before: &Value, after: &Value, changes: &mut Vec<String>) {
+    match (before, after) {
+        _ if before == after => {}
+        (Value::Object(old), Value::Object(new)) => {
+            for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+                list_changes(
+                    &format!("{place}/{key}"),
+                    &before[key],
+                    &after[key],
+                    changes,
+                );
+            }
+        }
+        (Value::Null, _) => changes.push(format!("{place} is added as {after}")),
+        (_, Value::Null) => changes.push(format!("{place} is removed and was {before}")),
+        _ => changes.push(format!("{place} from {before} to {after}")),
+    }
 }
 
 /// Whether a file that somebody else has written counts for more than the journal. Logs what becomes of it.
@@ -127,16 +169,6 @@ fn take_table<V: Item>(
         for why in V::remove_unsupported(&mut entry.extras) {
             tracing::warn!(path = %path.display(), "{name} loses an attribute: {why}");
         }
-    }
-    let known = table.snapshot().1;
-    let gone: Vec<&str> = known
-        .iter()
-        .map(|item| item.name())
-        .filter(|name| !items.contains_key(*name))
-        .collect();
-    if !gone.is_empty() {
-        let some = gone[..gone.len().min(NAMED)].join(", ");
-        tracing::warn!(path = %path.display(), "the file lacks {} items of the journal, which are removed: {some}", gone.len());
     }
     table.replace(version, items);
     Ok(())

@@ -13,6 +13,7 @@
 //! | `keeper` | the work on the journal that no request asks for |
 //! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
+//! | `scrub` | the pace and the findings of the store's scrub |
 //! | `import`, `complete`, `export` | read the tables from their files, and write them there |
 
 mod catch_up;
@@ -29,6 +30,7 @@ mod keeper;
 mod old_files;
 mod purged;
 pub(crate) mod records;
+pub(crate) mod scrub;
 pub(crate) mod slaves;
 
 use std::sync::Arc;

@@ -52,6 +52,12 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let damaged = count(store.log_store().damage().ranges().len());
     let help = "Parts of the log that are damaged and not served";
     series.one("minimq_damaged_parts", help, damaged)?;
+    let help = "Bytes of the log that the scrub has still to check in its present pass";
+    series.one(
+        "minimq_scrub_remaining_bytes",
+        help,
+        broker.scrub.remaining_bytes(),
+    )?;
     delayed(broker, series)
 }
 

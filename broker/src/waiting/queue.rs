@@ -3,13 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::consume_queue::entry::{ENTRY_LEN, QueueEntry, entries};
+use minimq_store::consume_queue::QueueEntry;
+use minimq_store::internal::sound_records;
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
 use crate::log::is_topic_deleted;
@@ -77,9 +79,8 @@ impl<'s> WaitQueue<'s> {
 
     /// The log offset of a message. `None` if it is lost.
     pub(super) fn place(&self, offset: i64) -> Result<Option<i64>, StoreError> {
-        let entry = self.queue.entry(offset)?;
-        let entry = entry.filter(|entry| entry.physical_end().is_some());
-        Ok(entry.map(|entry| entry.physical_offset))
+        let entry = self.store.reader().checked_entry(&self.queue, offset)?;
+        Ok((!entry.is_filler()).then_some(entry.physical_offset))
     }
 
     /// The messages at these offsets, each with its due time. That of a half message means nothing.
@@ -102,31 +103,40 @@ impl<'s> WaitQueue<'s> {
         let places: Vec<_> = places
             .map(|timer| (PhysicalOffset(timer.at), timer.size as usize))
             .collect();
-        let mut records = self.store.reader().records(&places)?.into_iter();
+        let mut records = sound_records(self.store, &places)?.into_iter();
         let message = |timer: &Timer| {
-            let record = (timer.size > 0).then(|| records.next())???;
-            WaitingRecord::of(MessageView::parse(record).ok()?, self.store)
+            let found = (timer.size > 0).then(|| records.next()?).flatten();
+            let record = self.checked_record(timer, found)?;
+            Ok(record
+                .and_then(|record| WaitingRecord::of(MessageView::parse(record).ok()?, self.store)))
         };
-        Ok(timers.iter().map(message).collect())
+        timers.iter().map(message).collect()
     }
 
-    fn entries(&self, Range { start, end }: Range<i64>) -> Result<Vec<QueueEntry>, StoreError> {
-        let mut all = Vec::new();
-        let mut bytes = Vec::new();
-        let mut from = start;
-        while from < end {
-            let read = self
-                .queue
-                .read(from, (end - from) as usize, &mut bytes, Blocking::Allowed);
-            read.map_err(ReadError::into_store_error)?;
-            if bytes.len() < ENTRY_LEN {
-                let why = std::io::Error::other(format!("it has no entry {from}"));
+    /// Fails if the due time came from a damaged entry. That is corrected, so the next attempt has the right time.
+    fn checked_record(
+        &self,
+        timer: &Timer,
+        found: Option<Bytes>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let reader = self.store.reader();
+        let Some(record) = reader.checked_record(&self.queue, timer.offset, found)? else {
+            return Ok(None);
+        };
+        // A timer gets the time 0 if its record cannot be read.
+        let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
+        if self.kind != Kind::Halves && is_doubtful {
+            let entry = reader.checked_entry(&self.queue, timer.offset)?;
+            if self.timer(timer.offset, &entry)?.due_ms != timer.due_ms {
+                let why = std::io::Error::other("a damaged due time has been corrected. Try again");
                 return Err(StoreError::io(self.queue.topic(), "read the queue", why));
             }
-            all.extend(entries(&bytes));
-            from = start + all.len() as i64;
         }
-        Ok(all)
+        Ok(Some(record))
+    }
+
+    fn entries(&self, offsets: Range<i64>) -> Result<Vec<QueueEntry>, StoreError> {
+        self.store.reader().entries(&self.queue, offsets)
     }
 
     fn timer(&self, offset: i64, entry: &QueueEntry) -> Result<Timer, StoreError> {

@@ -44,9 +44,21 @@ pub(crate) struct Schedule {
     /// By block: its first timer, and the bytes of all.
     blocks: HashMap<i64, (Timer, i64)>,
     bytes: i64,
+    /// How many entries the store had corrected when this was empty.
+    corrected_entries: u64,
 }
 
 impl Schedule {
+    /// Forgets all timers if the store has corrected entries, since it may have learned a wrong time from one.
+    pub(super) fn follow_corrections(&mut self, corrected_entries: u64) {
+        if self.corrected_entries != corrected_entries {
+            *self = Self {
+                corrected_entries,
+                ..Self::default()
+            };
+        }
+    }
+
     /// Adds the timers that have arrived since the last call.
     pub(crate) fn learn(
         &mut self,

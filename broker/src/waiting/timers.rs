@@ -56,6 +56,7 @@ impl Waiting {
         self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
         let done = &self.log.tables().timers;
+        schedule.follow_corrections(self.store.reader().corrected_entries());
         schedule.learn(&queue, done)?;
         let due = schedule.take_due(now_ms, BATCH, &queue, done)?;
         let delivered = self.copy_timers(&queue, &due, To::Topic);

@@ -69,6 +69,16 @@ counters! {
     dispatch_nanos,
     /// Index: records read.
     indexed_records,
+    /// Queue entries that disagreed with the log and were corrected.
+    corrected_entries,
+    /// Damaged queues that the start has built again. A wrong sum in the list of queues counts as one.
+    rebuilt_queues,
+    /// Scrub: times that a damaged index was built again.
+    index_rebuilds,
+    /// Scrub: bytes of the log checked.
+    scrubbed_bytes,
+    /// Scrub: times that it has reached the end of the log.
+    scrub_passes,
 }
 
 /// Adds to a counter.

@@ -2,6 +2,7 @@
 
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use minimq_protocol::properties::{Properties, name};
 use minimq_protocol::sys_flag::message::{TRANSACTION_ROLLBACK, transaction};
 
@@ -119,6 +120,16 @@ impl<'a> DispatchRecord<'a> {
     #[must_use]
     pub fn is_consumable(&self) -> bool {
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)
+    }
+
+    /// Whether its entry may have this tags code. That of a delayed message is its delivery time. The files do not show which
+    /// `messageDelayLevel` applied when the entry was written, so any delay of whole seconds is accepted. RocketMQ gives a timer the
+    /// hash of its tag.
+    pub(crate) fn may_have_code(&self, tags_code: i64) -> bool {
+        let delay = tags_code.checked_sub(self.store_timestamp);
+        tags_code == self.tags_code
+            || (self.topic == TIMER_TOPIC && i32::try_from(tags_code).is_ok())
+            || (self.topic == SCHEDULE_TOPIC && delay.is_some_and(|ms| ms >= 0 && ms % 1_000 == 0))
     }
 
     /// Whether the index holds the keys of the record. It holds none of damaged and rolled-back records.

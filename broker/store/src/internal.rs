@@ -14,6 +14,7 @@ pub use crate::repair::check::{check_reports, find_damage, give_up, repair, salv
 pub use crate::repair::end::{IncompleteWrite, undo_unused_epoch};
 pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::retention::cleaner::FileAges;
+pub use crate::scrub::ScrubPass;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;

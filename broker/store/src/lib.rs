@@ -27,6 +27,7 @@
 //! | `dispatch_record` | the data of a record that consume queues and index need |
 //! | `dispatch` | the threads that fill queues and index from the log |
 //! | `read` | reads messages by queue offset, by offset in the log, by key, by time |
+//! | `scrub` | checks the whole log slowly, and compares queues and index with it |
 //! | `retention` | deletes old files; full disks |
 //! | `io` | the disk: the real one, and a simulated one whose power can be cut |
 //! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
@@ -101,6 +102,7 @@ pub mod region;
 mod repair;
 #[doc(hidden)]
 pub mod retention;
+mod scrub;
 #[doc(hidden)]
 pub mod signal;
 mod sizes;

@@ -23,6 +23,7 @@ use crate::commit_log::CommitLog;
 use crate::commit_log::scanner::LogScanner;
 use crate::config::StoreConfig;
 use crate::consume_queue::ConsumeQueues;
+use crate::counters::add;
 use crate::delay_level::DelayLevels;
 use crate::dispatch::checkpointer::Checkpointer;
 use crate::dispatch::derived::DerivedData;
@@ -35,6 +36,7 @@ use crate::io::{Disk, RealDisk};
 use crate::log_store::LogStore;
 use crate::mend::LastStop;
 use crate::offset::{PhysicalOffset, QueueOffset};
+use crate::read::rebuild::LIGHT_QUEUE;
 use crate::read::{QueryResult, Reader};
 use crate::recovery::RecoveryProgress;
 use crate::retention::Cleaner;
@@ -63,9 +65,6 @@ const WAITING_TOPICS: [&str; 4] = [
     name::TRANS_HALF_TOPIC,
     name::TRANS_CHECK_MAX_TIME_TOPIC,
 ];
-
-/// Names of light queues start with this. They are never deleted as unused either.
-const LIGHT_QUEUE: &str = "%LMQ%";
 
 /// An open store. If it is dropped without [`Store::close`], the next start finds it as after a crash.
 #[derive(Debug)]
@@ -118,6 +117,7 @@ impl Store {
             min @ 0.. => min,
             _ => log.max_offset().get(),
         };
+        finish_queues(&queues, &log_store)?;
         queues.raise_min(log_min)?;
         let (damage, gate) = (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
         // The setting was checked when the log was opened.
@@ -137,7 +137,7 @@ impl Store {
                 index,
                 Arc::clone(&dispatcher),
                 Arc::clone(&damage),
-                delay_levels,
+                Arc::clone(&delay_levels),
             ))
         });
         let reader = Arc::new(Reader::new(
@@ -146,6 +146,7 @@ impl Store {
             Arc::clone(&queues),
             Arc::clone(&index),
             damage,
+            delay_levels,
         ));
         let checkpointer = Checkpointer::new(
             config,
@@ -527,6 +528,22 @@ impl Store {
             self.log_store.join(thread);
         }
     }
+}
+
+/// Keeps new messages from taking the offsets of those in the holes that recovery has found.
+fn finish_queues(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
+    let holes_end = log_store
+        .damage()
+        .ranges()
+        .last()
+        .map_or(0, |hole| hole.to.get());
+    let rebuilt = queues.finish_recovery(holes_end, log_store.log().max_offset().get())?;
+    add(&log_store.counters().rebuilt_queues, rebuilt);
+    log_store.with_queues(|offsets| {
+        queues
+            .next_offsets(&mut |topic, queue_id, next| offsets.raise(topic, queue_id, next.get()));
+    });
+    Ok(())
 }
 
 /// The topics that have queues, although neither the caller nor the store itself uses them.

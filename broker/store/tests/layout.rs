@@ -266,9 +266,24 @@ fn checkpoint_abort_lock_and_the_list_of_queues() {
     assert_eq!(read(folder.path(), "abort"), abort.as_bytes());
     assert_eq!(read(folder.path(), "lock"), b"lock");
     assert_eq!(
-        String::from_utf8(read(folder.path(), "queues")).unwrap(),
-        "Large\t0\t2\nTopicTest\t3\t2\n"
+        queue_list(folder.path()),
+        queue_line(folder.path(), "Large", 0) + &queue_line(folder.path(), "TopicTest", 3)
     );
+}
+
+/// The lines of the file `queues` before its checksum.
+fn queue_list(root: &Path) -> String {
+    let text = String::from_utf8(read(root, "queues")).unwrap();
+    let (lines, sum) = text.rsplit_once("sum\t").unwrap();
+    assert_eq!(sum, format!("{:08x}\n", crc32fast::hash(lines.as_bytes())));
+    lines.to_owned()
+}
+
+/// The line of a queue with two messages.
+fn queue_line(root: &Path, topic: &str, id: i32) -> String {
+    let entries = read(root, &format!("consumequeue/{topic}/{id}/{:020}", 0));
+    let end = i64_at(&entries, 20) + i32_at(&entries, 28);
+    format!("{topic}\t{id}\t2\t0\t2\t{end}\n")
 }
 
 #[test]
@@ -279,8 +294,8 @@ fn deleted_topics_in_the_list_of_queues() {
     let end = store.log().max_offset();
     store.delete_topic("Large").unwrap();
     assert_eq!(
-        String::from_utf8(read(folder.path(), "queues")).unwrap(),
-        format!("Large\tdeleted\t{end}\nTopicTest\t3\t2\n")
+        queue_list(folder.path()),
+        format!("Large\tdeleted\t{end}\n") + &queue_line(folder.path(), "TopicTest", 3)
     );
 }
 

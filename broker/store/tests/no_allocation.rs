@@ -66,7 +66,7 @@ fn appending_allocates_nothing_after_its_scratch_memory_has_grown() {
 }
 
 #[test]
-fn an_entry_with_a_wrong_length_is_skipped_without_a_large_allocation() {
+fn an_entry_with_a_wrong_length_is_corrected_without_a_large_allocation() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         hot_window_bytes: 1,
@@ -91,8 +91,6 @@ fn an_entry_with_a_wrong_length_is_skipped_without_a_large_allocation() {
     LONGEST.set(0);
     let read = bodies(&store, "t", 0);
     assert!(LONGEST.get() <= 1 << 20, "{} bytes at once", LONGEST.get());
-    let is_right = |number: &usize| wrong.iter().all(|(wrong, _)| wrong != number);
-    let right = (0..expected.len()).filter(is_right).map(|n| &expected[n]);
-    assert!(read.iter().eq(right), "{read:?}");
+    assert!(read == expected, "{read:?}");
     store.close().unwrap();
 }

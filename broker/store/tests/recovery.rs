@@ -702,10 +702,10 @@ fn a_part_marked_as_damaged_stays_so_if_a_later_scan_finds_whole_records_in_it()
         (range.from, range.to.get()),
         (old[1].physical_offset, 32_768)
     );
-    // The offsets of the lost records are given to new messages.
+    // The offsets of the lost records are not used again.
     store.flush_queues().unwrap();
     let new = append(&store, "T", 0, b"new");
-    assert_eq!(new.queue_offset, QueueOffset(1));
+    assert_eq!(new.queue_offset, QueueOffset(6));
     while store.log().max_offset().get() < 50_000 {
         append(&store, "Other", 0, &body("other"));
     }
@@ -717,7 +717,7 @@ fn a_part_marked_as_damaged_stays_so_if_a_later_scan_finds_whole_records_in_it()
     assert_eq!(store.log_store().report().scanned_from.get(), 16_384);
     assert_eq!(bodies(&store, "T", 0).last().unwrap(), "new");
     assert_eq!(bodies(&store, "T", 0).len(), 2);
-    assert_eq!(store.reader().max_offset("T", 0), QueueOffset(2));
+    assert_eq!(store.reader().max_offset("T", 0), QueueOffset(7));
 }
 
 #[test]

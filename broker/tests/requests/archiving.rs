@@ -22,6 +22,7 @@ use minimq_testkit::wait::until_async;
 
 use super::copies::{FILES, end};
 use super::journal::{delete_topic, done, newest};
+use super::rebuilding::{SHORT_FILES, with_damaged_entry};
 use super::support::{Harness, records};
 use super::timers::{Time, clean, fill};
 use super::transactions;
@@ -311,6 +312,26 @@ async fn damaged_records_and_filler_are_left_out_and_hold_nothing_up() {
         leave_log(&broker).await;
         assert_eq!(numbers(&broker, "T").await, [0, 2], "byte {byte}");
         assert_eq!(status_of_t(&broker).await.lost_messages, 1);
+        broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_queue_entry_keeps_no_message_out_of_the_archive() {
+    let changes: [fn(&mut [u8]); 3] = [
+        |entry| entry.fill(0),
+        |entry| entry[2] = 1,
+        |entry| entry[11] -= 1,
+    ];
+    for change in changes {
+        let site = Site::new();
+        let broker = site.broker(&[SHORT_FILES, "scrubBytesPerSecond=0"]).await;
+        broker.create_topic("T", 1).await;
+        send(&broker, 0..5).await;
+        let broker = with_damaged_entry(broker, "T", change).await;
+        done(&broker, set_topic("T", MONTH)).await;
+        leave_log(&broker).await;
+        assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 3, 4]);
         broker.stop().await;
     }
 }

@@ -32,6 +32,7 @@ mod positions;
 mod promotion;
 mod queries;
 mod quotas;
+mod rebuilding;
 mod receiving;
 mod refusals;
 mod registration;

@@ -202,10 +202,8 @@ impl StoreLog {
             return Ok(places);
         };
         for number in (queue.min_offset()..queue.max_offset()).rev() {
-            let entry = queue.entry(number)?;
-            let Some((start, end)) =
-                entry.and_then(|entry| Some((entry.physical_offset, entry.physical_end()?)))
-            else {
+            let entry = self.store.reader().checked_entry(&queue, number)?;
+            let (start, Some(end)) = (entry.physical_offset, entry.physical_end()) else {
                 continue;
             };
             if start < from || places.len() == most {

@@ -11,7 +11,6 @@ use minimq_protocol::delay_level::DelayLevels;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
-use minimq_store::consume_queue::entry::entries;
 use minimq_store::internal::{PADDING_TOPIC, Seam, append_untold_as};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
@@ -242,11 +241,11 @@ pub(crate) fn local_log_offset(
     else {
         return Ok(None);
     };
-    let mut bytes = Vec::new();
-    queue
-        .read(offset, 1, &mut bytes, Blocking::Allowed)
+    let entry = store
+        .reader()
+        .checked_entry(&queue, offset)
         .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
-    Ok(entries(&bytes).next().map(|entry| entry.physical_offset))
+    Ok((!entry.is_filler()).then_some(entry.physical_offset))
 }
 
 /// The message at an offset of a queue. May wait for the disk or the archive.

@@ -149,7 +149,10 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let mut bytes = Vec::new();
     let is_in_memory =
         queue.is_some_and(|queue| queue.read(offset, 1, &mut bytes, Blocking::Refused).is_ok());
-    let entry = match entries(&bytes).next().filter(|_| is_in_memory) {
+    let entry = match entries(&bytes)
+        .next()
+        .filter(|entry| is_in_memory && entry.physical_offset == at)
+    {
         Some(entry) => Some(entry.physical_offset),
         None => may_block(|| log_offset(&broker.store, topic, message.queue_id(), offset))?,
     };

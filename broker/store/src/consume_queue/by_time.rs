@@ -19,6 +19,7 @@ impl ConsumeQueue {
         &self,
         timestamp: i64,
         log_min: i64,
+        entry_at: impl Fn(i64) -> Result<Option<QueueEntry>, StoreError>,
         time_of: &mut StoreTimeOf<'_>,
     ) -> Result<i64, StoreError> {
         let (min, max) = (self.min_offset(), self.max_offset());
@@ -27,7 +28,7 @@ impl ConsumeQueue {
         }
         let per_file = self.entries_per_file();
         let mut probe = |number: i64| -> Result<Probe, StoreError> {
-            Ok(match self.entry(number)? {
+            Ok(match entry_at(number)? {
                 None => Probe::Unreadable,
                 Some(entry) if entry.is_filler() || entry.physical_offset < log_min => Probe::Gone,
                 Some(QueueEntry {

@@ -1,15 +1,14 @@
 //! Walks over the messages of a queue from an offset of the log on.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 
-use super::entry::{ENTRY_LEN, entries};
-use super::{Blocking, ConsumeQueue, QueueEntry, ReadError};
+use super::{ConsumeQueue, QueueEntry};
 use crate::error::StoreError;
+use crate::read::Reader;
 
 /// Entries of one read. A topic may have thousands of queues, each with a cursor.
-const ENTRIES_A_READ: usize = 128;
+const ENTRIES_A_READ: i64 = 128;
 
 /// A position in a queue. Its methods wait for the disk.
 #[derive(Debug)]
@@ -49,15 +48,17 @@ impl QueueCursor {
     /// Skips filler, and returns the entry of the next message without passing it. `None` at the end of the queue.
     ///
     /// # Errors
-    /// When the disk fails, or a file of the queue is missing.
-    pub fn peek(&mut self) -> Result<Option<QueueEntry>, StoreError> {
+    /// As [`Reader::entries`].
+    pub fn peek(&mut self, reader: &Reader) -> Result<Option<QueueEntry>, StoreError> {
         loop {
             match self.ahead.front() {
                 Some(entry) if entry.is_filler() => self.advance(),
-                Some(entry) if entry.is_written() => return Ok(Some(*entry)),
-                Some(_) => return Err(self.missing_entry()),
+                Some(entry) => return Ok(Some(*entry)),
                 None if self.offset >= self.queue.max_offset() => return Ok(None),
-                None => self.read_ahead()?,
+                None => {
+                    let end = self.queue.max_offset().min(self.offset + ENTRIES_A_READ);
+                    self.ahead = reader.entries(&self.queue, self.offset..end)?.into();
+                }
             }
         }
     }
@@ -68,28 +69,18 @@ impl QueueCursor {
         self.offset += 1;
     }
 
-    fn read_ahead(&mut self) -> Result<(), StoreError> {
-        let mut bytes = Vec::with_capacity(ENTRIES_A_READ * ENTRY_LEN);
-        self.queue
-            .read(self.offset, ENTRIES_A_READ, &mut bytes, Blocking::Allowed)
-            .map_err(ReadError::into_store_error)?;
-        if bytes.is_empty() {
-            return Err(self.missing_entry());
-        }
-        self.ahead.extend(entries(&bytes));
-        Ok(())
+    /// Its queue.
+    #[must_use]
+    pub fn queue(&self) -> &ConsumeQueue {
+        &self.queue
     }
 
-    fn missing_entry(&self) -> StoreError {
-        let folder = format!(
-            "consumequeue/{}/{}",
-            self.queue.topic(),
-            self.queue.queue_id()
-        );
-        let why = format!(
-            "entry {} is missing. Stop the broker and remove this folder, so that it is built again",
-            self.offset
-        );
-        StoreError::io(folder, "read", io::Error::other(why))
+    /// Corrects the entries on both sides of the position if the log disagrees with them.
+    ///
+    /// # Errors
+    /// As [`Reader::checked_entry`].
+    pub fn check(&self, reader: &Reader) -> Result<(), StoreError> {
+        reader.checked_entry(&self.queue, self.offset - 1)?;
+        reader.checked_entry(&self.queue, self.offset).map(drop)
     }
 }

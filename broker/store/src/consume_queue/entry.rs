@@ -56,6 +56,11 @@ impl QueueEntry {
         self.physical_offset >= 0 && self.size > 0
     }
 
+    /// Whether both name a record, and this one does not lie before `next`. Then one of the two is damaged.
+    pub(crate) fn contradicts(&self, next: &Self) -> bool {
+        next.physical_end().is_some() && self.physical_end() > Some(next.physical_offset)
+    }
+
     /// Offset after the record. `None` for filler and for impossible values.
     pub fn physical_end(&self) -> Option<i64> {
         if self.is_filler() || !self.is_written() {

@@ -168,7 +168,7 @@ pub(crate) fn read(
     let position = position_of(address);
     let room = files.start_of(position) + files.file_len() - position;
     let mut bytes = vec![0; room.min(256) as usize];
-    let read = files.read(position, &mut bytes, blocking)?;
+    let read = files.salvage(position, &mut bytes, blocking)?;
     let Some(size) = unit_size(&bytes[..read]) else {
         return Ok(None);
     };
@@ -196,7 +196,7 @@ pub(crate) fn scan_end(files: &Segments, starts: &[i64]) -> Result<i64, StoreErr
     let mut bytes = vec![0; files.file_len() as usize];
     for &start in starts {
         let read = files
-            .read(start, &mut bytes, Blocking::Allowed)
+            .salvage(start, &mut bytes, Blocking::Allowed)
             .map_err(ReadError::into_store_error)?;
         let mut rest = &bytes[..read];
         while let Some(next) = unit_size(rest).and_then(|size| rest.get(size..)) {

@@ -58,11 +58,16 @@ impl ConsumeQueue {
         Ok(low)
     }
 
-    /// Number and log offset of the first of these entries that has a message.
+    /// Number and log offset of the first of these entries that has a message. A damaged one that points too far back
+    /// is passed, because it would hide the messages before it.
     fn first_place(&self, numbers: Range<i64>) -> Result<Option<(i64, i64)>, StoreError> {
         // The cleaner may delete files during the search.
         for number in numbers.filter(|number| *number >= self.stored_min()) {
-            if let Some(entry) = self.entry(number)?.filter(|entry| !entry.is_filler()) {
+            if let Some(entry) = self.entry(number)?.filter(|entry| !entry.is_filler())
+                && self
+                    .entry(number - 1)?
+                    .is_none_or(|before| !before.contradicts(&entry))
+            {
                 return Ok(Some((number, entry.physical_offset)));
             }
         }

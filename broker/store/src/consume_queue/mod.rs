@@ -6,6 +6,7 @@
 //! | [`entry`] | the 20 bytes |
 //! | [`queue`] | one queue: entries in, entries out |
 //! | `trim` | one queue: its end after a stop, its beginning after cleaning |
+//! | `correct` | one queue: entries that are replaced, and an end that differs from the listed one |
 //! | `by_time` | one queue: which message was stored when |
 //! | [`ext`] | extension units |
 //! | [`table`] | all queues |
@@ -21,6 +22,7 @@ use crate::config::StoreConfig;
 use crate::error::StoreError;
 
 mod by_time;
+mod correct;
 pub(crate) mod cursor;
 mod deletions;
 pub mod entry;

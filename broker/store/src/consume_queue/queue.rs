@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use minimq_protocol::name::TIMER_TOPIC;
 
+use super::correct::End;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtUnit, ExtWriter};
 use super::segments::{Segments, Shared};
@@ -38,7 +39,7 @@ const WRITE_AT: i64 = 64;
 const FILLER_AT: i64 = 4096;
 
 /// The largest gap that is filled with filler entries. If more entries are missing, the record is damaged.
-const MAX_GAP: i64 = 1 << 24;
+pub(super) const MAX_GAP: i64 = 1 << 24;
 
 /// Result of adding a record to a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +65,10 @@ pub struct ConsumeQueue {
     pub(super) ext_files: Option<Segments>,
     pub(super) min: AtomicI64,
     pub(super) max: AtomicI64,
+    /// No sound entry from `min` on names a record below this log offset.
+    pub(super) lowest_place: AtomicI64,
+    /// Held while the log is searched for damaged entries' records. Locked before `writer`.
+    pub(crate) rebuilding: Mutex<()>,
     /// The log offset below which the topic's messages are hidden. Changed with the lock `writer`.
     pub(super) floor: AtomicI64,
     /// The entries below this one are hidden by the floor.
@@ -84,6 +89,12 @@ pub(super) struct Writer {
     written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
+    /// The same without damaged records, whose filler does not tell where they are.
+    message_end: i64,
+    /// The end of the entries that are on disk for sure.
+    pub(super) synced: End,
+    /// The next offset according to the entries that a start has found for what is left of the log.
+    pub(super) next_before_start: i64,
     /// Whether there is no entry yet, in the files or in memory.
     pub(super) empty: bool,
     pub(super) ext: ExtWriter,
@@ -91,7 +102,7 @@ pub(super) struct Writer {
     pub(super) on_disk: OnDisk,
     /// Whether an entry was added since the last call of [`ConsumeQueue::rest`].
     busy: bool,
-    deleted: bool,
+    pub(super) deleted: bool,
     /// Changes when other entries get the same queue offsets. Then earlier results about them are invalid.
     pub(super) generation: u64,
 }
@@ -133,6 +144,8 @@ impl ConsumeQueue {
             }),
             min: AtomicI64::new(0),
             max: AtomicI64::new(0),
+            lowest_place: AtomicI64::new(0),
+            rebuilding: Mutex::default(),
             floor: AtomicI64::new(0),
             hidden: AtomicI64::new(0),
             flushed: AtomicI64::new(0),
@@ -202,11 +215,16 @@ impl ConsumeQueue {
         if writer.next - writer.written >= WRITE_AT {
             self.write_rest(&mut writer)?;
         }
+        if writer.empty {
+            self.lowest_place
+                .store(record.physical_offset.get(), Ordering::Release);
+        }
         if number > writer.next || writer.empty {
             self.pad(&mut writer, number)?;
         }
         let entry = self.entry_for(&mut writer, record, bit_map);
         writer.physical_end = physical_end;
+        writer.message_end = entry.physical_end().unwrap_or(writer.message_end);
         writer.busy = true;
         if record.physical_offset.get() < self.floor.load(Ordering::Relaxed) {
             self.hidden.store(number + 1, Ordering::Release);
@@ -332,12 +350,13 @@ impl ConsumeQueue {
         let next = self.max_offset();
         self.set_end(&mut writer, next, 0);
         (writer.empty, writer.ext) = (true, ExtWriter::default());
+        writer.synced = End::default();
         self.min.store(next, Ordering::Release);
         Ok(true)
     }
 
     /// Adds filler entries up to `to`. If the queue is empty, starts with the file that contains `to`.
-    fn pad(&self, writer: &mut Writer, to: i64) -> Result<(), StoreError> {
+    pub(super) fn pad(&self, writer: &mut Writer, to: i64) -> Result<(), StoreError> {
         if writer.empty {
             let first = self.files.start_of(to * ENTRY) / ENTRY;
             // Delete older files, which may have entries of messages that the log has lost.
@@ -397,11 +416,16 @@ impl ConsumeQueue {
     pub(super) fn rest(&self) {
         let mut writer = self.writer.lock();
         if !std::mem::take(&mut writer.busy) && writer.written == writer.next {
-            *self.tail.lock() = Tail {
-                from: writer.next,
-                bytes: Vec::new(),
-            };
+            self.forget_tail(&writer);
         }
+    }
+
+    /// All entries must be written.
+    pub(super) fn forget_tail(&self, writer: &Writer) {
+        *self.tail.lock() = Tail {
+            from: writer.next,
+            bytes: Vec::new(),
+        };
     }
 
     /// Copies the entries `[from, from + count)` into `out`, which is emptied first. Stops at the end of the file
@@ -430,7 +454,7 @@ impl ConsumeQueue {
             tail.from.clamp(from, end)
         };
         out.resize((in_memory_from - from) as usize * ENTRY_LEN, 0);
-        let read = self.files.read(from * ENTRY, out, blocking);
+        let read = self.files.salvage(from * ENTRY, out, blocking);
         out.truncate(*read.as_ref().unwrap_or(&0));
         read?;
         if !out.is_empty() {
@@ -485,7 +509,7 @@ impl ConsumeQueue {
     /// When the disk fails.
     pub fn flush(&self) -> Result<(), StoreError> {
         let written = self.write_for_flush()?;
-        let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end);
+        let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end.next);
         // If bytes were erased, also sync the file after the last entry.
         let erased = i64::from(self.erased.load(Ordering::Acquire));
         if flushed >= max && erased == 0 {
@@ -506,16 +530,22 @@ impl ConsumeQueue {
         let mut writer = self.writer.lock();
         self.write_rest(&mut writer)?;
         Ok(Written {
-            end: writer.written,
+            end: End {
+                next: writer.written,
+                physical: writer.message_end,
+            },
             generation: writer.generation,
         })
     }
 
     /// Called when the written entries are synced. Has no effect if other entries have replaced them meanwhile.
     pub(super) fn set_flushed(&self, written: Written) {
-        let writer = self.writer.lock();
+        let mut writer = self.writer.lock();
         if writer.generation == written.generation {
-            self.flushed.fetch_max(written.end, Ordering::AcqRel);
+            if !writer.empty {
+                writer.synced = writer.synced.max(written.end);
+            }
+            self.flushed.fetch_max(written.end.next, Ordering::AcqRel);
             self.erased.store(false, Ordering::Release);
         }
     }
@@ -532,10 +562,14 @@ impl ConsumeQueue {
         writer.empty = false;
         writer.generation += 1;
         writer.physical_end = physical_end;
-        *self.tail.lock() = Tail {
-            from: next,
-            bytes: Vec::new(),
-        };
+        writer.message_end = physical_end;
+        if next < writer.synced.next {
+            writer.synced = End {
+                next,
+                physical: physical_end,
+            };
+        }
+        self.forget_tail(writer);
         self.min.fetch_min(next, Ordering::AcqRel);
         self.hidden.fetch_min(next, Ordering::AcqRel);
         self.flushed.fetch_min(next, Ordering::AcqRel);
@@ -568,7 +602,7 @@ impl ConsumeQueue {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Written {
     /// Entries below are written.
-    end: i64,
+    end: End,
     /// Which entries they were.
     generation: u64,
 }
@@ -579,6 +613,9 @@ impl Writer {
             next: 0,
             written: 0,
             physical_end: 0,
+            message_end: 0,
+            synced: End::default(),
+            next_before_start: 0,
             empty: true,
             ext: ExtWriter::default(),
             on_disk: OnDisk::default(),

@@ -3,21 +3,24 @@
 //!
 //! * Topic, queue id, next number. A queue in it without files was lost (somebody deleted its folder). Its entries are
 //!   made again from the log, and its numbers go on even if the log has none of its messages any more. With the fourth
-//!   field `empty`, the queue has no files because all its messages have expired.
+//!   field `empty`, the queue has no files because all its messages have expired. Otherwise three more fields say what its
+//!   files have for sure: the first number, the number after the last, and the end of the last record in the log.
 //! * Topic, `deleted`, offset. Messages of the topic that begin below that offset of the log are of one that was deleted;
 //!   a new one of this name may have some from there on. The line stays as long as the log has anything below. If
 //!   a record that ends there has deleted the topic, a fourth field has the offset of the deletion before, or 0.
 //! * Topic, `deleting`, offset. A deletion began when the log ended there: messages below are of the deleted topic, those
 //!   from there on of it or of a new one. It stands there before the numbers begin at 0, and `deleted` takes its place.
+//! * `sum` and a checksum. The file counts even if that is wrong, because deleted topics would otherwise return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::correct::{End, Extent};
 use super::queue::ConsumeQueue;
 use crate::error::StoreError;
 use crate::io::Disk;
-use crate::small_file::{read_all, replace_file};
+use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
 
 /// Second field in the line of a deleted topic.
 const DELETED: &str = "deleted";
@@ -38,6 +41,14 @@ pub(super) struct Lost {
     pub(super) has_expired: bool,
 }
 
+/// A queue that had files.
+#[derive(Debug, Clone)]
+pub(super) struct Listed {
+    pub(super) topic: String,
+    pub(super) queue_id: i32,
+    pub(super) extent: Extent,
+}
+
 /// For each deleted topic, the log offset below which its messages are.
 pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 
@@ -48,6 +59,10 @@ pub(super) struct QueueList {
     /// What the file says, once that is known.
     written: Option<String>,
     lost: Vec<Lost>,
+    /// Kept until the start is over.
+    pub(super) listed: Vec<Listed>,
+    /// How many damaged queues the start has found. A wrong sum counts as one.
+    pub(super) faults: u64,
     deleted: DeletedTopics,
     /// Of these, the topics that a record has deleted, with the offset that counts if a cut removes the record.
     undone_to: DeletedTopics,
@@ -68,6 +83,8 @@ impl QueueList {
             path: root.join("queues"),
             written: None,
             lost: Vec::new(),
+            listed: Vec::new(),
+            faults: 0,
             deleted: DeletedTopics::new(),
             undone_to: DeletedTopics::new(),
             begun: DeletedTopics::new(),
@@ -83,14 +100,15 @@ impl QueueList {
         disk: &dyn Disk,
         has_entries: impl Fn(&str, i32) -> bool,
     ) -> Result<bool, StoreError> {
-        if !disk.exists(&self.path) {
+        let Some(text) = read_text(disk, &self.path)? else {
             return Ok(false);
+        };
+        let (lines, sum) = split_sum(&text);
+        if sum == Sum::Wrong {
+            self.faults += 1;
+            tracing::error!(path = %self.path.display(), "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is back");
         }
-        let bytes = disk
-            .open(&self.path)
-            .and_then(|file| read_all(&file))
-            .map_err(|e| StoreError::io(&self.path, "read", e))?;
-        self.take_in(&String::from_utf8_lossy(&bytes), has_entries);
+        self.take_in(lines, has_entries);
         Ok(true)
     }
 
@@ -116,14 +134,24 @@ impl QueueList {
                         id,
                         max,
                         has_expired,
+                        extent,
                     },
-                )) if max > 0 && !has_entries(topic, id) => {
-                    self.lost.push(Lost {
-                        topic: topic.to_owned(),
-                        queue_id: id,
-                        max,
-                        has_expired,
-                    });
+                )) if max > 0 => {
+                    if !has_entries(topic, id) {
+                        self.lost.push(Lost {
+                            topic: topic.to_owned(),
+                            queue_id: id,
+                            max,
+                            has_expired,
+                        });
+                    }
+                    if !has_expired {
+                        self.listed.push(Listed {
+                            topic: topic.to_owned(),
+                            queue_id: id,
+                            extent,
+                        });
+                    }
                 }
                 _ => {}
             }
@@ -182,6 +210,8 @@ impl QueueList {
             self.set_deleted(&topic, from);
             self.remade.insert(topic);
         }
+        self.listed
+            .retain(|listed| !self.remade.contains(&*listed.topic));
     }
 
     /// Called at start. Whether to remove a queue, because its topic was deleted or the queue will be built again.
@@ -245,7 +275,11 @@ impl QueueList {
     fn line_of(&self, queue: &ConsumeQueue) -> Option<String> {
         let (topic, id, max) = (queue.topic(), queue.queue_id(), queue.max_offset());
         if !queue.is_empty() {
-            return Some(format!("{topic}\t{id}\t{max}\n"));
+            let Extent { first, end } = queue.extent();
+            return Some(format!(
+                "{topic}\t{id}\t{max}\t{first}\t{}\t{}\n",
+                end.next, end.physical
+            ));
         }
         // The messages of a topic that was made after the deletion are all in the log, so this queue is of the deleted one.
         (!self.deleted.contains_key(topic)).then(|| format!("{topic}\t{id}\t{max}\t{EMPTY}\n"))
@@ -271,7 +305,7 @@ impl QueueList {
         let begun = self.begun.iter();
         lines.extend(begun.map(|(topic, from)| format!("{topic}\t{DELETING}\t{from}\n")));
         lines.sort_unstable();
-        let text = lines.concat();
+        let text = with_sum(&lines.concat());
         if self.written.as_ref() != Some(&text) {
             replace_file(disk, &self.path, text.as_bytes())?;
             self.written = Some(text);
@@ -287,6 +321,7 @@ enum Entry {
         id: i32,
         max: i64,
         has_expired: bool,
+        extent: Extent,
     },
     Deleted {
         below: i64,
@@ -316,10 +351,29 @@ fn parse(line: &str) -> Option<(&str, Entry)> {
         id => Entry::Queue {
             id: id.parse().ok()?,
             max: number,
-            has_expired: fields.next() == Some(EMPTY),
+            has_expired: fields.clone().next() == Some(EMPTY),
+            extent: parse_extent(fields).unwrap_or(Extent {
+                first: 0,
+                end: End {
+                    next: number,
+                    physical: 0,
+                },
+            }),
         },
     };
     Some((topic, entry))
+}
+
+/// `None` for the line of an earlier release or of a backup.
+fn parse_extent<'a>(mut fields: impl Iterator<Item = &'a str>) -> Option<Extent> {
+    let mut number = || fields.next()?.parse().ok().filter(|number| *number >= 0);
+    Some(Extent {
+        first: number()?,
+        end: End {
+            next: number()?,
+            physical: number()?,
+        },
+    })
 }
 
 #[cfg(test)]

@@ -117,15 +117,13 @@ impl Segments {
         Ok(files)
     }
 
-    /// As [`Segments::list`], for the start of the store. Also checks the lengths. If the process ended while it
-    /// created or shortened a file, the file is too short and is extended (only with `repair`, after an unclean
-    /// stop). Any other wrong length is an error, because the configured size does not fit the store.
-    pub(crate) fn load(&self, repair: bool) -> Result<Vec<i64>, StoreError> {
+    /// As [`Segments::list`], for the start of the store. Also checks the lengths. A file that is too short is extended. One
+    /// that is too long is an error, because the configured size does not fit the store.
+    pub(crate) fn load(&self) -> Result<Vec<i64>, StoreError> {
         let files = self.listed()?;
         let len = self.file_len as u64;
         for (start, found) in &files {
-            let short = *found == 0 || (repair && *found < len);
-            if (*found != len && !short) || start % self.file_len != 0 {
+            if *found > len || start % self.file_len != 0 {
                 return Err(StoreError::FileSize {
                     path: self.path(*start),
                     len: *found,
@@ -235,6 +233,37 @@ impl Segments {
         Ok(wanted)
     }
 
+    /// As [`Segments::read`], with zeros for what the disk has lost, so that it is rebuilt like other damage.
+    pub(crate) fn salvage(
+        &self,
+        address: i64,
+        buffer: &mut [u8],
+        blocking: Blocking,
+    ) -> Result<usize, ReadError> {
+        match self.read(address, buffer, blocking) {
+            Err(error) if is_loss(&error) => {
+                tracing::warn!(%error, "a part of a consume queue cannot be read");
+                buffer.fill(0);
+                let room = self.start_of(address) + self.file_len - address;
+                Ok(buffer.len().min(room as usize))
+            }
+            read => read,
+        }
+    }
+
+    /// Deletes the file that contains `address` if the disk has lost a part of it. A write to a bad sector would fail too.
+    pub(crate) fn delete_if_unreadable(&self, address: i64) -> Result<(), StoreError> {
+        let start = self.start_of(address);
+        match self.read(
+            start,
+            &mut vec![0; self.file_len as usize],
+            Blocking::Allowed,
+        ) {
+            Err(error) if is_loss(&error) => self.delete(start),
+            read => read.map(drop).map_err(ReadError::into_store_error),
+        }
+    }
+
     /// Makes everything from `from` on read as zeros. Shortens the file that contains `from`, which remains even if
     /// it becomes empty, and deletes the later ones.
     pub(crate) fn erase_from(&self, from: i64) -> Result<(), StoreError> {
@@ -309,6 +338,17 @@ impl Segments {
         }
         Ok(())
     }
+}
+
+/// A file that cannot be opened may be sound: the process may lack descriptors or rights.
+fn is_loss(error: &ReadError) -> bool {
+    matches!(
+        error,
+        ReadError::Store(StoreError::Io {
+            operation: "read",
+            ..
+        })
+    )
 }
 
 /// Fills `buffer`. With `Blocking::Refused`, reads only from the page cache.
@@ -426,13 +466,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_a_wrong_length_is_refused_and_an_empty_one_is_extended() {
+    fn a_long_file_is_refused_and_a_short_one_is_extended() {
         let folder = tempfile::tempdir().unwrap();
         let s = segments(folder.path());
         std::fs::create_dir_all(s.folder()).unwrap();
         std::fs::write(s.folder().join("notes.txt"), "x").unwrap();
         std::fs::write(s.folder().join(file_name(0)), "").unwrap();
-        assert_eq!(s.load(false).unwrap(), [0]);
+        assert_eq!(s.load().unwrap(), [0]);
         assert_eq!(
             std::fs::metadata(s.folder().join(file_name(0)))
                 .unwrap()
@@ -440,16 +480,12 @@ mod tests {
             100
         );
         std::fs::write(s.folder().join(file_name(100)), "short").unwrap();
-        let text = s.load(false).unwrap_err().to_string();
+        assert_eq!(s.load().unwrap(), [0, 100]);
+        std::fs::write(s.folder().join(file_name(100)), [0; 105]).unwrap();
+        let text = s.load().unwrap_err().to_string();
         assert!(
-            text.contains("00000000000000000100") && text.contains("5 bytes"),
+            text.contains("00000000000000000100") && text.contains("105 bytes"),
             "{text}"
         );
-        assert_eq!(
-            s.load(true).unwrap(),
-            [0, 100],
-            "after an unclean stop it is completed"
-        );
-        assert_eq!(s.load(false).unwrap(), [0, 100]);
     }
 }

@@ -11,6 +11,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 
 use super::QueueSettings;
+use super::correct::Extent;
 use super::deletions::{Deletions, QueueNames};
 use super::open_files::OpenFiles;
 use super::queue::ConsumeQueue;
@@ -213,6 +214,9 @@ impl ConsumeQueues {
                 "files of a consume queue are gone: made again from the log"
             );
         }
+        self.drop_damaged(&mut queue_list, |queue, listed| {
+            Ok(!queue.confirm_end(listed.end)?)
+        })?;
         for queue in self.all() {
             if queue_list.goes(&queue, clean) {
                 self.delete(&queue, i64::MAX)?;
@@ -220,6 +224,61 @@ impl ConsumeQueues {
             }
         }
         Ok(found)
+    }
+
+    /// Has the queues built again whose first files are missing. The log starts at `log_min`.
+    pub(crate) fn check_starts(&self, log_min: i64) -> Result<(), StoreError> {
+        self.drop_damaged(&mut self.queue_list.lock(), |queue, listed| {
+            queue.lacks_start(listed.first, log_min)
+        })
+    }
+
+    /// Deletes the files of the listed queues that are damaged, so that recovery builds them again.
+    fn drop_damaged(
+        &self,
+        queue_list: &mut QueueList,
+        is_damaged: impl Fn(&ConsumeQueue, Extent) -> Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        for listed in queue_list.listed.clone() {
+            if let Some(queue) = self.get(&listed.topic, listed.queue_id)
+                && is_damaged(&queue, listed.extent)?
+            {
+                tracing::warn!(
+                    ?listed,
+                    "a consume queue lacks entries that it had: made again from the log"
+                );
+                let next = queue.start_over()?.max(listed.extent.end.next);
+                queue_list.add_lost(&listed.topic, listed.queue_id, next);
+                queue_list.faults += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a start. The last messages of a queue may lie in the holes of the log, which end at `holes_end`. Their offsets get filler,
+    /// because consumers would skip new messages with the same ones. Returns how many damaged queues the start has found.
+    pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
+        let mut queue_list = self.queue_list.lock();
+        let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
+        for queue in self.all().iter().filter(|queue| is_before_hole(queue)) {
+            queue.restore_end(0)?;
+        }
+        let mut is_outdated = false;
+        for listed in std::mem::take(&mut queue_list.listed) {
+            let (Some(queue), end) = (self.get(&listed.topic, listed.queue_id), listed.extent.end)
+            else {
+                continue;
+            };
+            if is_before_hole(&queue) && end.physical <= log_end {
+                queue.restore_end(end.next)?;
+            }
+            is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
+        }
+        if is_outdated && queue_list.remade().is_empty() {
+            // This only spares a start after a crash the rebuilding of queues that have become shorter with the log.
+            let _ = queue_list.write(&*self.shared.disk, &self.all());
+        }
+        Ok(queue_list.faults)
     }
 
     /// Called before [`ConsumeQueues::read_catalogue`] by a start that cuts the log.

@@ -112,7 +112,9 @@ fn search_by_time_gives_the_recorded_answers() {
             for pair in rows(&row["timestamp_offset"]) {
                 let timestamp = number(&pair[0]);
                 let mut time_of = |at, _| times.get(&at).copied();
-                let found = queue.offset_by_time(timestamp, 0, &mut time_of).unwrap();
+                let found = queue
+                    .offset_by_time(timestamp, 0, |number| queue.entry(number), &mut time_of)
+                    .unwrap();
                 assert_eq!(
                     found,
                     number(&pair[1]),

@@ -6,6 +6,7 @@
 //! and erases old bytes after the end, which a later recovery would take for entries.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use super::Blocking;
 use super::ReadError;
@@ -41,9 +42,9 @@ impl ConsumeQueue {
     /// If files are missing in the middle, the queue is not usable. It then starts without files, and the result is
     /// the offset of its next message.
     pub(super) fn recover(&self, clean: bool, trusted: i64) -> Result<Option<i64>, StoreError> {
-        let starts = self.files.load(!clean)?;
+        let starts = self.files.load()?;
         if let Some(files) = &self.ext_files {
-            files.load(!clean)?;
+            files.load()?;
         }
         let run = last_run(&starts, self.files.file_len());
         let (Some(first), Some(last)) = (run.first(), run.last()) else {
@@ -52,8 +53,7 @@ impl ConsumeQueue {
         let scanned_from = self.scan_start(run, trusted)?;
         let end = self.scan(scanned_from / ENTRY, last / ENTRY + self.entries_per_file())?;
         let mut writer = self.writer.lock();
-        self.min
-            .store(first / ENTRY, std::sync::atomic::Ordering::Release);
+        self.min.store(first / ENTRY, Ordering::Release);
         self.go_on_at(&mut writer, end)?;
         writer.on_disk = OnDisk {
             end,
@@ -125,7 +125,7 @@ impl ConsumeQueue {
     fn read_files(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
         out.clear();
         out.resize(count as usize * ENTRY_LEN, 0);
-        let read = self.files.read(from * ENTRY, out, Blocking::Allowed);
+        let read = self.files.salvage(from * ENTRY, out, Blocking::Allowed);
         out.truncate(read.map_err(ReadError::into_store_error)?);
         Ok(())
     }
@@ -154,7 +154,7 @@ impl ConsumeQueue {
     }
 
     /// The last entry below `before` that refers to a message.
-    fn last_message(&self, before: i64) -> Result<Option<QueueEntry>, StoreError> {
+    pub(super) fn last_message(&self, before: i64) -> Result<Option<QueueEntry>, StoreError> {
         self.last_before(before, |e| e.is_written() && !e.is_filler())
     }
 
@@ -198,13 +198,48 @@ impl ConsumeQueue {
         Ok(None)
     }
 
+    /// As [`Self::next_message`], without entries that contradict a neighbour below `end`. They would mislead a search.
+    fn next_ordered_message(
+        &self,
+        mut numbers: Range<i64>,
+        end: i64,
+    ) -> Result<Option<(i64, QueueEntry)>, StoreError> {
+        let neighbour = |number| match (self.stored_min()..end).contains(&number) {
+            true => self.raw_entry(number),
+            false => Ok(None),
+        };
+        while let Some((number, entry)) = self.next_message(numbers.start, numbers.end)? {
+            if neighbour(number - 1)?.is_none_or(|before| !before.contradicts(&entry))
+                && neighbour(number + 1)?.is_none_or(|after| !entry.contradicts(&after))
+            {
+                return Ok(Some((number, entry)));
+            }
+            numbers.start = number + 1;
+        }
+        Ok(None)
+    }
+
+    /// The offset after those entries below `to` that stay if the log ends at `physical`.
+    fn end_for_log(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
+        let mut number = self.first_at_or_after(physical, to)?;
+        if self.next_message(number, to)?.is_none() {
+            number = to;
+        }
+        while number > self.stored_min()
+            && self.raw_entry(number - 1)?.and_then(|e| e.physical_end()) > Some(physical)
+        {
+            number -= 1;
+        }
+        Ok(number)
+    }
+
     /// Offset of the first entry below `to` whose record is at or after `physical`. Filler belongs to the message
     /// after it. Returns `to` if there is none.
     fn first_at_or_after(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.next_message(middle, high)? {
+            match self.next_ordered_message(middle..high, to)? {
                 Some((number, entry)) if entry.physical_offset < physical => low = number + 1,
                 _ => high = middle,
             }
@@ -245,14 +280,9 @@ impl ConsumeQueue {
         self.write_out()?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
-        let mut number = self.first_at_or_after(physical, max)?;
-        if self.next_message(number, max)?.is_none() {
-            number = max;
-        }
-        while number > self.stored_min()
-            && self.raw_entry(number - 1)?.and_then(|e| e.physical_end()) > Some(physical)
-        {
-            number -= 1;
+        let number = self.end_for_log(physical, max)?;
+        if writer.on_disk.end > max {
+            writer.next_before_start = self.end_for_log(physical, writer.on_disk.end)?;
         }
         let cut = number < max;
         if cut {
@@ -271,8 +301,7 @@ impl ConsumeQueue {
             if let Some(files) = &self.ext_files {
                 files.erase_from(writer.ext.written())?;
             }
-            self.erased
-                .store(true, std::sync::atomic::Ordering::Release);
+            self.erased.store(true, Ordering::Release);
         }
         Ok(())
     }
@@ -309,21 +338,23 @@ impl ConsumeQueue {
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         let generation = self.writer.lock().generation;
         let (min, max) = (self.stored_min(), self.max_offset());
+        let mut number = min;
         if self
             .entry(min)?
-            .is_some_and(|e| !e.is_filler() && e.physical_offset >= log_min)
+            .is_none_or(|e| e.is_filler() || e.physical_offset < log_min)
         {
-            return Ok(());
+            self.write_out()?;
+            number = self.first_at_or_after(log_min, max)?;
+            // A damaged entry is not passed: its message may be in the log.
+            self.walk(number, max, |entry| {
+                number += i64::from(entry.is_filler());
+                entry.is_filler()
+            })?;
         }
-        self.write_out()?;
-        let number = self.first_at_or_after(log_min, max)?;
-        let number = self
-            .next_message(number, max)?
-            .map_or(max, |(number, _)| number);
         let writer = self.writer.lock();
         if writer.generation == generation {
-            self.min
-                .fetch_max(number, std::sync::atomic::Ordering::AcqRel);
+            self.min.fetch_max(number, Ordering::AcqRel);
+            self.lowest_place.store(log_min, Ordering::Release);
         }
         Ok(())
     }

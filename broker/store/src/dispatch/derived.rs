@@ -105,6 +105,9 @@ impl Derived for DerivedData<'_> {
 
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
         self.log_min = log_min.get();
+        if let Err(error) = self.queues.check_starts(self.log_min) {
+            tracing::error!(%error, "the first entries of the consume queues cannot be checked");
+        }
         if self.queues.lacks_any() {
             return log_min;
         }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::dispatcher::Dispatcher;
 use super::follower::{Batch, Follower};
 use crate::commit_log::CommitLog;
@@ -29,11 +31,13 @@ const REST: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub struct Indexer {
     log: Arc<CommitLog>,
-    index: Arc<Index>,
+    pub(crate) index: Arc<Index>,
     dispatcher: Arc<Dispatcher>,
     damage: Arc<DamageList>,
     delay_levels: Arc<DelayLevels>,
     position: AtomicI64,
+    /// Held while the index and `position` change.
+    writing: Mutex<()>,
     progress: Signal,
     stop: AtomicBool,
 }
@@ -54,6 +58,7 @@ impl Indexer {
             damage,
             delay_levels,
             position,
+            writing: Mutex::default(),
             progress: Signal::default(),
             stop: AtomicBool::new(false),
         }
@@ -74,6 +79,24 @@ impl Indexer {
         self.progress
             .wait(limit, || self.position() >= end || self.is_stopped())
             && self.position() >= end
+    }
+
+    /// Builds the index again, beginning with the file that should have the keys of the record at `physical`.
+    pub(crate) fn rebuild_from(&self, physical: i64) -> Result<(), StoreError> {
+        let _writing = self.writing.lock();
+        if self.is_stopped() {
+            return Ok(());
+        }
+        tracing::warn!(
+            physical,
+            "the index is damaged and is built again from the log: meanwhile queries by key miss messages"
+        );
+        add(&self.log.counters.index_rebuilds, 1);
+        let dropped = self.index.drop_damaged(physical);
+        let from = self.index.needed_from().max(self.log.min_offset().get());
+        self.position.fetch_min(from, Ordering::AcqRel);
+        self.dispatcher.progress().notify();
+        dropped
     }
 
     fn is_stopped(&self) -> bool {
@@ -139,6 +162,7 @@ impl Indexer {
 
     /// Indexes one batch. `keys` is only kept for its memory.
     fn batch(&self, follower: &mut Follower, keys: &mut Vec<Key>) -> Result<(), StoreError> {
+        let _writing = self.writing.lock();
         let from = self.position().get();
         let limit = self.dispatcher.position().get();
         debug_assert!(from <= limit, "the index follows the dispatcher");

@@ -7,6 +7,7 @@
 //! Not here: which file a key belongs to (`table`).
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::key::{Key, Place};
 use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header};
-use super::slots::Slots;
+use super::slots::{PAGE, Slots};
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
@@ -25,7 +26,7 @@ const BLOCK: usize = 3200;
 #[derive(Debug)]
 pub(super) struct IndexFile {
     path: PathBuf,
-    geometry: Geometry,
+    pub(super) geometry: Geometry,
     disk: Arc<dyn Disk>,
     state: Mutex<State>,
 }
@@ -84,14 +85,17 @@ impl IndexFile {
         disk: Arc<dyn Disk>,
     ) -> Result<Self, StoreError> {
         let mut bytes = [0; HEADER_LEN];
-        disk.open(&path)
+        let file = disk
+            .open(&path)
             .and_then(|file| {
                 if file.len()? < geometry.file_len() {
                     file.set_len(geometry.file_len())?;
                 }
-                file.read_at(&mut bytes, 0)
+                Ok(file)
             })
             .map_err(|e| StoreError::io(&path, "open", e))?;
+        file.read_at(&mut bytes, 0)
+            .map_err(|e| StoreError::io(&path, "read", e))?;
         let header = Header::decode(&bytes, geometry);
         Ok(Self {
             path,
@@ -249,6 +253,25 @@ impl IndexFile {
         Ok(used == state.header.slots_used)
     }
 
+    /// Entries that the header counts. The disk is read without the lock, so that the index does not wait.
+    pub(super) fn entries(&self, numbers: Range<u32>) -> Result<Vec<Entry>, StoreError> {
+        self.write_entries()?;
+        let file = self.opened(&self.state.lock())?;
+        let mut bytes = vec![0; numbers.len() * ENTRY_LEN];
+        file.read_at(&mut bytes, self.geometry.entry_at(numbers.start))
+            .map_err(self.error("read"))?;
+        Ok(bytes.as_chunks().0.iter().map(Entry::decode).collect())
+    }
+
+    /// The slots of a page, as a query sees them.
+    pub(super) fn slot_page(&self, page: usize) -> Result<Box<[u32; PAGE]>, StoreError> {
+        let state = self.state.lock();
+        state
+            .slots
+            .page(page, &*self.opened(&state)?)
+            .map_err(self.error("read"))
+    }
+
     /// Number of entries at the end of the file that belong to the record at `physical`.
     pub(super) fn entries_at_end_of(&self, physical: i64) -> Result<u32, StoreError> {
         let state = self.state.lock();
@@ -332,12 +355,7 @@ impl State {
         let previous = if *slot > header.count { 0 } else { *slot };
         // In a file that follows another one, the time of the first entry counts from the end of the previous file, and
         // the start time is set afterwards. So this entry seems to be a little later than it is. 4.9.8 does the same.
-        let seconds = if header.begin_timestamp > 0 {
-            (timestamp.saturating_sub(header.begin_timestamp) / 1000).clamp(0, i64::from(i32::MAX))
-                as i32
-        } else {
-            0
-        };
+        let seconds = header.seconds_until(timestamp);
         let entry = Entry {
             key_hash,
             physical,

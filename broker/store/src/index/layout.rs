@@ -62,6 +62,14 @@ impl Header {
         }
     }
 
+    /// What an entry notes of its record's store time.
+    pub(super) fn seconds_until(&self, timestamp: i64) -> i32 {
+        if self.begin_timestamp <= 0 {
+            return 0;
+        }
+        (timestamp.saturating_sub(self.begin_timestamp) / 1000).clamp(0, i64::from(i32::MAX)) as i32
+    }
+
     pub(super) fn encode(&self) -> [u8; HEADER_LEN] {
         let mut bytes = [0; HEADER_LEN];
         let times = [

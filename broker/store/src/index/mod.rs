@@ -7,10 +7,12 @@
 //! | `file` | one file: chains of entries |
 //! | `slots` | the slots of the file that is being written |
 //! | `layout` | the format |
+//! | `check` | finds damage in the files of an open store |
 //! | `walk` | reads all entries of a file, for tools |
 //!
 //! Not here: the thread that follows the log (`dispatch`), and reading the records that were found (`read`).
 
+mod check;
 mod file;
 mod key;
 mod layout;
@@ -20,6 +22,7 @@ pub mod table;
 mod tests;
 mod walk;
 
+pub(crate) use check::{ChainCheck, Chains};
 pub(crate) use key::Key;
 pub use table::{Found, Index};
 pub(crate) use walk::{IndexEntries, IndexPlace, find_index_sizes, index_len};

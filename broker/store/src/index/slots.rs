@@ -9,7 +9,7 @@ use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
 /// Number of slots in a page.
-const PAGE: usize = 1024;
+pub(super) const PAGE: usize = 1024;
 
 #[derive(Debug)]
 struct Page {
@@ -41,6 +41,14 @@ impl Slots {
         let mut bytes = [0; SLOT_LEN as usize];
         file.read_at(&mut bytes, self.geometry.slot_at(slot))?;
         Ok(u32::from_be_bytes(bytes))
+    }
+
+    /// The values of a page. The last one may reach beyond the slots.
+    pub(super) fn page(&self, number: usize, file: &dyn DiskFile) -> io::Result<Box<[u32; PAGE]>> {
+        match self.pages.get(number) {
+            Some(Some(page)) => Ok(page.slots.clone()),
+            _ => Ok(read_page(file, self.geometry.slot_at((number * PAGE) as u32))?.slots),
+        }
     }
 
     /// The value of a slot, for changing it.

@@ -4,7 +4,7 @@
 //!
 //! Not here: the content of a file (`file`).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::time_zone;
 
+use super::check::is_loss;
 use super::file::{IndexFile, QueryLimits};
 use super::key::{Key, Place};
 use super::layout::{Geometry, Header};
@@ -39,7 +40,7 @@ pub struct Index {
     geometry: Geometry,
     disk: Arc<dyn Disk>,
     /// Oldest first.
-    files: RwLock<Vec<Arc<IndexFile>>>,
+    pub(super) files: RwLock<Vec<Arc<IndexFile>>>,
     /// The keys before this place are in the index. After a crash, the last record may have only some of its keys.
     next: Mutex<Place>,
 }
@@ -69,7 +70,7 @@ impl Index {
             .disk
             .list(&self.folder)
             .map_err(|e| StoreError::io(&self.folder, "list", e))?;
-        let mut files = Vec::new();
+        let mut paths = Vec::new();
         for entry in entries {
             let path = self.folder.join(&entry.name);
             if entry.is_folder
@@ -79,13 +80,28 @@ impl Index {
                 tracing::warn!(path = %path.display(), "not an index file, left alone");
                 continue;
             }
-            files.push(Arc::new(IndexFile::open(
-                path,
-                self.geometry,
-                Arc::clone(&self.disk),
-            )?));
+            paths.push(path);
         }
-        *self.files.write() = files;
+        match self.load_files(&paths, clean, flushed_timestamp) {
+            Err(error) if is_loss(&error) => {
+                tracing::warn!(%error, "the index cannot be read: built again from the log");
+                self.files.write().clear();
+                paths.iter().try_for_each(|path| self.delete(path))
+            }
+            loaded => loaded,
+        }
+    }
+
+    fn load_files(
+        &self,
+        paths: &[PathBuf],
+        clean: bool,
+        flushed_timestamp: i64,
+    ) -> Result<(), StoreError> {
+        let open = |path: &PathBuf| {
+            IndexFile::open(path.clone(), self.geometry, Arc::clone(&self.disk)).map(Arc::new)
+        };
+        *self.files.write() = paths.iter().map(open).collect::<Result<_, _>>()?;
         if !clean {
             self.drop_from(|header| header.end_timestamp > flushed_timestamp)?;
             if let Some(last) = self.last()
@@ -117,6 +133,15 @@ impl Index {
         self.find_next()
     }
 
+    /// Drops the file that should have the keys of the record at `physical`, and all later ones.
+    pub(crate) fn drop_damaged(&self, physical: i64) -> Result<(), StoreError> {
+        // A file that is not full is the last one, or its header is damaged.
+        self.drop_from(|header| {
+            header.end_physical >= physical || header.count < self.geometry.entries
+        })?;
+        self.find_next()
+    }
+
     /// Deletes the first file that is `unwanted` and all later ones.
     fn drop_from(&self, unwanted: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
         let keep = self
@@ -133,15 +158,15 @@ impl Index {
 
     fn delete_last(&self) -> Result<(), StoreError> {
         match self.files.write().pop() {
-            Some(file) => self.delete(&file),
+            Some(file) => self.delete(file.path()),
             None => Ok(()),
         }
     }
 
-    fn delete(&self, file: &IndexFile) -> Result<(), StoreError> {
+    fn delete(&self, path: &Path) -> Result<(), StoreError> {
         self.disk
-            .remove_file(file.path())
-            .map_err(|e| StoreError::io(file.path(), "delete", e))
+            .remove_file(path)
+            .map_err(|e| StoreError::io(path, "delete", e))
     }
 
     fn find_next(&self) -> Result<(), StoreError> {
@@ -299,7 +324,7 @@ impl Index {
                 .count();
             files.drain(..gone).collect()
         };
-        gone.iter().try_for_each(|file| self.delete(file))?;
+        gone.iter().try_for_each(|file| self.delete(file.path()))?;
         Ok(gone.len())
     }
 }

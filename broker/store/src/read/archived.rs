@@ -172,7 +172,11 @@ impl<'a> Seam<'a> {
         let Some(queue) = queue.filter(|queue| offset >= queue.min_offset()) else {
             return Ok(None);
         };
-        match queue.entry(offset)? {
+        match self
+            .reader
+            .entries(&queue, offset..offset.saturating_add(1))?
+            .pop()
+        {
             Some(entry) if !entry.is_filler() => self.reader.time_at(entry.physical_offset),
             _ => Ok(None),
         }
@@ -218,8 +222,9 @@ impl<'a> Seam<'a> {
         };
         let log_min = self.reader.log.min_offset().get();
         let mut time_of = |at, _| self.reader.time_at(at).ok().flatten();
+        let entry_at = |number| Ok(self.reader.entries(&queue, number..number + 1)?.pop());
         Ok(queue
-            .offset_by_time(time_ms, log_min, &mut time_of)?
+            .offset_by_time(time_ms, log_min, entry_at, &mut time_of)?
             .max(start))
     }
 

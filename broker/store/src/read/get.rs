@@ -7,10 +7,11 @@ use bytes::Bytes;
 
 use super::archived::Seam;
 use super::blocks::Span;
+use super::rebuild::is_record_of;
 use super::{Limits, Reader};
 use crate::consume_queue::entry::{ENTRY_LEN, entries};
 use crate::consume_queue::{Blocking, ConsumeQueue, ExtUnit, QueueEntry, ReadError};
-use crate::offset::{PhysicalOffset, QueueOffset};
+use crate::offset::QueueOffset;
 
 /// Maximum number of entries that one call reads, unless more messages are wanted.
 pub(super) const MAX_SCANNED: usize = 800;
@@ -187,13 +188,8 @@ impl Reader {
             if seam.archive_with(offset).is_some() {
                 return seam.get(request, filter, blocking, out);
             }
-            let per_file = queue.entries_per_file();
-            return Ok(self.nothing(
-                request,
-                range,
-                GetStatus::OffsetFoundNull,
-                offset - offset % per_file + per_file,
-            ));
+            // A missing file is rebuilt like a zeroed entry.
+            scratch.resize(ENTRY_LEN, 0);
         }
         let mut scan = Scan {
             reader: self,
@@ -209,7 +205,7 @@ impl Reader {
             max_bytes: request.max_bytes,
             span: Span::default(),
             spans: 0,
-            removed_before: i64::MIN,
+            is_removing: false,
             last_seen: None,
             count: 0,
             bytes: 0,
@@ -223,9 +219,9 @@ impl Reader {
             return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
         }
         let behind_bytes = scan.last_seen.map_or(0, |at| scan.log_max - at);
-        let status = match (scan.count, scan.removed_before) {
-            (0, i64::MIN) => GetStatus::NoMatchedMessage,
-            (0, _) => GetStatus::MessageWasRemoving,
+        let status = match (scan.count, scan.is_removing) {
+            (0, false) => GetStatus::NoMatchedMessage,
+            (0, true) => GetStatus::MessageWasRemoving,
             _ => GetStatus::Found,
         };
         Ok(GetResult {
@@ -285,12 +281,22 @@ struct Scan<'a> {
     span: Span,
     /// How often `span` has moved to another part of the log.
     spans: usize,
-    /// Records below this offset were found to be deleted; `i64::MIN` if the last record existed.
-    removed_before: i64,
+    /// Whether it has met an entry whose record was just deleted.
+    is_removing: bool,
     /// Offset of the last entry read.
     last_seen: Option<i64>,
     count: usize,
     bytes: usize,
+}
+
+/// What has come of an entry.
+enum Outcome {
+    /// Its message was taken, or has not passed the filter.
+    Done,
+    /// The call ends before it.
+    Stop,
+    /// It does not lead to its record.
+    NoRecord,
 }
 
 impl Scan<'_> {
@@ -302,52 +308,90 @@ impl Scan<'_> {
         out: &mut Vec<Bytes>,
     ) -> Result<usize, ReadError> {
         for (number, entry) in entries(bytes).enumerate() {
-            if entry.physical_offset >= self.shown && !entry.is_filler() {
-                return Ok(number);
-            }
-            self.last_seen = Some(entry.physical_offset);
-            if entry.physical_offset < self.removed_before || entry.is_filler() {
-                if self.stops_for_archive(number) {
-                    return Ok(number);
-                }
-                continue;
-            }
-            if self.is_full(&entry) {
-                return Ok(number);
-            }
-            if !self.passes(&entry, filter)? {
-                continue;
-            }
-            let at = entry.physical_offset;
             let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
-            let record = match self.record(&entry, rest) {
-                // The caller would read all of these again on another thread.
-                Err(ReadError::WouldBlock) if self.count >= USUAL_COUNT => return Ok(number),
-                record => record?,
-            };
-            let Some(record) = record else {
-                if self.stops_for_archive(number) {
-                    return Ok(number);
-                }
-                match self.reader.may_skip(at) {
+            let mut outcome = self.take(number, &entry, rest, filter, out)?;
+            if let Outcome::NoRecord = outcome {
+                outcome = match self.take_checked(number, entry, filter, out) {
                     // The messages before it need not wait.
-                    Err(_) if number > 0 => return Ok(number),
-                    skipped => skipped?,
-                }
-                if at < self.reader.log.min_offset().get() {
-                    self.removed_before = self.reader.log.next_file_start(PhysicalOffset(at)).get();
-                }
-                continue;
-            };
-            if !filter.matches_record(&record) {
-                continue;
+                    Err(ReadError::Store(_)) if number > 0 => Outcome::Stop,
+                    outcome => outcome?,
+                };
             }
-            self.count += 1;
-            self.bytes += record.len();
-            self.removed_before = i64::MIN;
-            out.push(record);
+            if let Outcome::Stop = outcome {
+                return Ok(number);
+            }
         }
         Ok(bytes.len() / ENTRY_LEN)
+    }
+
+    /// Adds the message of an entry, which the entries `rest` follow, to `out`.
+    #[inline(always)]
+    fn take(
+        &mut self,
+        number: usize,
+        entry: &QueueEntry,
+        rest: &[u8],
+        filter: &mut dyn MessageFilter,
+        out: &mut Vec<Bytes>,
+    ) -> Result<Outcome, ReadError> {
+        if entry.physical_end().is_none_or(|end| end > self.log_max) {
+            return Ok(Outcome::NoRecord);
+        }
+        if entry.physical_offset >= self.shown {
+            return Ok(Outcome::Stop);
+        }
+        self.last_seen = Some(entry.physical_offset);
+        if self.is_full(entry) {
+            return Ok(Outcome::Stop);
+        }
+        if !self.passes(entry, filter)? {
+            return Ok(Outcome::Done);
+        }
+        let record = match self.record(entry, rest) {
+            // The caller would read all of these again on another thread.
+            Err(ReadError::WouldBlock) if self.count >= USUAL_COUNT => return Ok(Outcome::Stop),
+            record => record?,
+        };
+        let offset = self.first + number as i64;
+        let Some(record) = record.filter(|record| is_record_of(self.queue, offset, record)) else {
+            return Ok(Outcome::NoRecord);
+        };
+        if filter.matches_record(&record) {
+            self.count += 1;
+            self.bytes += record.len();
+            out.push(record);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// For an entry that has not led to its record: corrects it and takes the message, or passes over a record that is gone.
+    #[cold]
+    fn take_checked(
+        &mut self,
+        number: usize,
+        mut entry: QueueEntry,
+        filter: &mut dyn MessageFilter,
+        out: &mut Vec<Bytes>,
+    ) -> Result<Outcome, ReadError> {
+        let offset = self.first + number as i64;
+        if !self.reader.is_known_absent(self.queue, offset, &entry) {
+            if self.blocking == Blocking::Refused {
+                return Err(ReadError::WouldBlock);
+            }
+            entry = self.reader.checked_entry(self.queue, offset)?;
+            match self.take(number, &entry, &[], filter, out)? {
+                Outcome::NoRecord => {}
+                outcome => return Ok(outcome),
+            }
+        }
+        if self.stops_for_archive(number) {
+            return Ok(Outcome::Stop);
+        }
+        if !entry.is_filler() {
+            self.reader.may_skip(entry.physical_offset)?;
+            self.is_removing |= entry.physical_offset < self.reader.log.min_offset().get();
+        }
+        Ok(Outcome::Done)
     }
 
     /// Called for an entry whose record the log lacks. The cleaner deletes a log file before it raises the minimums of the queues.

@@ -5,6 +5,7 @@
 //! | [`get`] | messages of a queue from an offset on, with limits and filters |
 //! | `archived` | the seam between a queue and its older messages in an archive |
 //! | `record` | a record of the log, from memory or from disk |
+//! | `rebuild` | entries that are compared with their records, and rebuilt from the log if they disagree |
 //! | `sparse` | scattered records, without the blocks around them |
 //! | `query` | messages by key |
 //! | `blocks` | blocks of the log that were read last |
@@ -18,6 +19,7 @@ mod blocks;
 pub mod get;
 mod pool;
 mod query;
+pub(crate) mod rebuild;
 mod record;
 pub(crate) mod sparse;
 
@@ -33,6 +35,7 @@ use crate::config::{StoreConfig, StoreRole};
 use crate::consume_queue::entry::entries;
 use crate::consume_queue::{Blocking, ConsumeQueues, ReadError};
 use crate::damage::DamageList;
+use crate::delay_level::DelayLevels;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
@@ -50,6 +53,7 @@ pub struct Reader {
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
     damage: Arc<DamageList>,
+    pub(crate) delay_levels: Arc<DelayLevels>,
     pool: Arc<BufferPool>,
     blocks: RecentBlocks,
     limits: RwLock<Limits>,
@@ -93,6 +97,7 @@ impl Reader {
         queues: Arc<ConsumeQueues>,
         index: Arc<Index>,
         damage: Arc<DamageList>,
+        delay_levels: Arc<DelayLevels>,
     ) -> Self {
         Self {
             limits: RwLock::new(Limits::of(config)),
@@ -100,6 +105,7 @@ impl Reader {
             queues,
             index,
             damage,
+            delay_levels,
             pool: Arc::default(),
             blocks: RecentBlocks::default(),
             archive: OnceLock::new(),
@@ -155,7 +161,11 @@ impl Reader {
                 .read(offset.get(), 1, &mut entry, Blocking::Refused)
                 .is_ok()
             && entries(&entry).any(|entry| {
-                self.log.max_offset().get() - entry.physical_offset > limits.memory_window
+                self.log
+                    .max_offset()
+                    .get()
+                    .saturating_sub(entry.physical_offset)
+                    > limits.memory_window
             })
     }
 

@@ -38,7 +38,7 @@ fn run_len((at, mut run): Place, following: impl Iterator<Item = Place>) -> usiz
 }
 
 /// The length in the head of a record, if `head` starts a record with the offset `at`.
-fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
+pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
     let int = |from: usize| {
         head.get(from..)?
             .first_chunk()

@@ -13,10 +13,11 @@ use crate::store::Store;
 /// Records with at most this gap are read together. The disk reads whole pages anyway.
 const LONGEST_GAP: i64 = 4096;
 
-/// The records that queue entries name by rising offset and length, or `None` for those that are damaged or deleted.
+/// The records that queue entries name by rising offset and length, or `None` where there is no sound one. Each has to pass
+/// [`super::Reader::checked_record`].
 ///
 /// # Errors
-/// When the disk fails, or a damaged record waits for its repair.
+/// When the disk fails.
 pub fn sparse_records(
     store: &Store,
     places: &[(PhysicalOffset, usize)],
@@ -33,11 +34,7 @@ pub fn sparse_records(
         }
         let record =
             reader.record_of_entry(&mut span, (at, len), std::iter::empty(), Blocking::Allowed);
-        let record = record.map_err(ReadError::into_store_error)?;
-        if record.is_none() {
-            reader.may_skip(at)?;
-        }
-        records.push(record);
+        records.push(record.map_err(ReadError::into_store_error)?);
     }
     Ok(records)
 }

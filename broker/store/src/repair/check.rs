@@ -9,8 +9,9 @@ use minimq_protocol::message::{RecordRef, VerifyBody};
 use super::sound::Search;
 use crate::commit_log::CommitLog;
 use crate::commit_log::scanner::{LONGEST_RECORD, LogScanner, Step};
+use crate::consume_queue::ConsumeQueues;
 use crate::damage::list::{DamageState, DamagedPart};
-use crate::damage::{DamagedRange, DamagedRecord};
+use crate::damage::{DamageList, DamagedRange, DamagedRecord};
 use crate::error::StoreError;
 use crate::mend::Patch;
 use crate::offset::PhysicalOffset;
@@ -23,7 +24,23 @@ pub(crate) fn check_log(
     range: Range<i64>,
     visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<i64, StoreError> {
-    let (log, damage) = (store.log(), store.log_store().damage());
+    check_records(
+        store.log(),
+        store.log_store().damage(),
+        store.queues(),
+        range,
+        visit,
+    )
+}
+
+/// As [`check_log`], for a part of the store.
+pub(crate) fn check_records(
+    log: &CommitLog,
+    damage: &DamageList,
+    queues: &ConsumeQueues,
+    range: Range<i64>,
+    visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
+) -> Result<i64, StoreError> {
     let end = log.max_offset().get();
     let files = Arc::new(log.files_in(range.start, end));
     let from = range.start.max(log.min_offset().get());
@@ -48,7 +65,7 @@ pub(crate) fn check_log(
             } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
             Step::Nothing { reason, .. } => (None, None, reason),
         };
-        let queued_in = |range| store.queues().record_starts(&range);
+        let queued_in = |range| queues.record_starts(&range);
         let to = match size {
             Some(size) => at + size as i64,
             None => Search::new(&files)

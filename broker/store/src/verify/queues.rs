@@ -5,14 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use minimq_protocol::name::TIMER_TOPIC;
-
 use super::files::{Files, Layout, read_at};
 use super::report::{Finding, Findings, QueueCounts};
 use crate::consume_queue::QueueEntry;
 use crate::consume_queue::entry::{ENTRY_LEN, entries};
 use crate::consume_queue::ext::{is_address, position_of};
-use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
@@ -285,15 +282,6 @@ fn is_message(entry: &QueueEntry) -> bool {
     entry.is_written() && !entry.is_filler()
 }
 
-/// The tags code of a delayed message is its delivery time. The files do not show which `messageDelayLevel` applied
-/// when the entry was written, so any delay of whole seconds is accepted. RocketMQ gives a timer the hash of its tag.
-fn is_tags_code_of(record: &DispatchRecord<'_>, tags_code: i64) -> bool {
-    let delay = tags_code.checked_sub(record.store_timestamp);
-    tags_code == record.tags_code
-        || (record.topic == TIMER_TOPIC && i32::try_from(tags_code).is_ok())
-        || (record.topic == SCHEDULE_TOPIC && delay.is_some_and(|ms| ms >= 0 && ms % 1_000 == 0))
-}
-
 impl Queue {
     fn folder(&self) -> PathBuf {
         let file = self.files.first().map(|(_, _, path)| path.as_path());
@@ -398,7 +386,7 @@ impl Queue {
         tags_code: i64,
     ) -> Result<bool, StoreError> {
         if !is_address(tags_code) || self.ext.is_empty() {
-            return Ok(is_tags_code_of(record, tags_code));
+            return Ok(record.may_have_code(tags_code));
         }
         let position = position_of(tags_code);
         let file = self.ext.iter().find(|(start, ..)| {
@@ -413,7 +401,7 @@ impl Queue {
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i64::from_be_bytes(*word))
         };
-        Ok(word(2).is_some_and(|code| is_tags_code_of(record, code))
+        Ok(word(2).is_some_and(|code| record.may_have_code(code))
             && word(10) == Some(record.store_timestamp))
     }
 }

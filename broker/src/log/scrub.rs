@@ -1,0 +1,146 @@
+//! Sets the pace of the store's scrub, and tells operators what it has found.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use minimq_common::config::Config;
+use minimq_store::Store;
+use minimq_store::internal::ScrubPass;
+use tokio::task::JoinError;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::{Mutex, in_thread};
+use crate::config::BrokerConfig;
+
+/// Interval between looks at the key while the scrub rests. The first pass also begins this long after the start.
+const REST: Duration = Duration::from_secs(3);
+/// Bytes of one step. The store reads a mebibyte at once, which then has the step's last record too.
+const STEP_BYTES: u64 = 960 << 10;
+/// A short log is checked only as often as one of so many files.
+const LEAST_FILES: i64 = 16;
+
+/// The scrub of a broker's store.
+#[derive(Debug, Default)]
+pub(crate) struct Scrub {
+    remaining_bytes: AtomicI64,
+    /// The findings before the last pass that had none.
+    past_findings: AtomicU64,
+    /// Stays until a pass has no error.
+    error: Mutex<Option<String>>,
+}
+
+impl Scrub {
+    /// Runs one pass after the other, until the broker stops. A step is never left behind, since it may write to the store.
+    pub(crate) async fn repeat(
+        &self,
+        store: &Arc<Store>,
+        config: &Config<BrokerConfig>,
+        stopping: &CancellationToken,
+    ) {
+        let rate = || config.get().scrub_bytes_per_second.0;
+        let least_bytes = (store.log().file_size() * LEAST_FILES) as u64;
+        let mut last_begun: Option<Instant> = None;
+        while stopping.run_until_cancelled(sleep(REST)).await.is_some() {
+            if rate() > 0
+                && last_begun.is_none_or(|begun| begun.elapsed() >= time_for(least_bytes, rate()))
+            {
+                last_begun = Some(Instant::now());
+                if let Err(error) = self.pass(store, rate, stopping).await {
+                    *self.error.lock() = Some(error.to_string());
+                }
+            }
+        }
+    }
+
+    async fn pass(
+        &self,
+        store: &Arc<Store>,
+        rate: impl Fn() -> u64,
+        stopping: &CancellationToken,
+    ) -> Result<(), JoinError> {
+        let (findings_before, mut last_error) = (findings(store), None);
+        let shared = store.clone();
+        let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
+        // Bytes that were read ahead of the rate.
+        let mut ahead = 0;
+        while !pass.is_finished() && !stopping.is_cancelled() {
+            let rate = rate();
+            if rate == 0 {
+                stopping.run_until_cancelled(sleep(REST)).await;
+            } else if ahead > 0 {
+                // At most a second, so that a new rate applies soon.
+                stopping
+                    .run_until_cancelled(sleep(time_for(rate.min(ahead), rate)))
+                    .await;
+                ahead -= rate.min(ahead);
+            } else {
+                let (store, bytes) = (store.clone(), rate.min(STEP_BYTES));
+                let outcome;
+                (outcome, pass) = in_thread(move || (pass.advance(&store, bytes), pass)).await?;
+                self.remaining_bytes
+                    .store(pass.remaining_bytes(), Ordering::Relaxed);
+                ahead = outcome.unwrap_or_else(|error| {
+                    tracing::error!(%error, "the scrub cannot check or correct a part of the store");
+                    last_error = Some(error.to_string());
+                    self.error.lock().clone_from(&last_error);
+                    rate
+                });
+            }
+        }
+        *self.error.lock() = last_error;
+        // The first pass may be over before anybody has seen what the start has found.
+        let passes = store
+            .log_store()
+            .counters()
+            .scrub_passes
+            .load(Ordering::Relaxed);
+        if findings(store) == findings_before && passes > 1 {
+            self.past_findings.store(findings_before, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// The bytes of the log that the present pass has still to check.
+    pub(crate) fn remaining_bytes(&self) -> i64 {
+        self.remaining_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Why a part of the store stays unchecked or wrong.
+    pub(crate) fn error(&self) -> Option<String> {
+        let error = self.error.lock().clone()?;
+        Some(format!(
+            "the scrub cannot check or correct a part of the store: {error}"
+        ))
+    }
+
+    /// Says so if queues or index were damaged lately.
+    pub(crate) fn warning(&self, store: &Store) -> Option<String> {
+        let recent = findings(store).saturating_sub(self.past_findings.load(Ordering::Relaxed));
+        (recent > 0).then(|| {
+            format!(
+                "queues or index were damaged and are rebuilt from the log (faults: {recent}; the scrub has {} bytes left in its pass). \
+                 Check the disk; the broker's log has the details",
+                self.remaining_bytes()
+            )
+        })
+    }
+}
+
+fn time_for(bytes: u64, rate: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64)
+}
+
+/// What the start, readers and the scrub have found in queues and index. Damage of the log has its own list.
+fn findings(store: &Store) -> u64 {
+    let counters = store.log_store().counters();
+    [
+        &counters.corrected_entries,
+        &counters.rebuilt_queues,
+        &counters.index_rebuilds,
+    ]
+    .iter()
+    .map(|counter| counter.load(Ordering::Relaxed))
+    .sum()
+}
