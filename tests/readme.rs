@@ -265,6 +265,11 @@ fn the_shell_block_of_sql_filters_prints_only_the_match() {
     run_shell_blocks("docs/sql-filters.md", "debug", "cargo run\n");
 }
 
+#[test]
+fn the_shell_block_of_where_expressions_prints_only_the_match() {
+    run_shell_blocks("docs/where.md", "debug", "cargo run\n");
+}
+
 /// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just that.
 fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
     let folder = tempfile::tempdir().unwrap();

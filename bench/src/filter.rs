@@ -1,5 +1,5 @@
 //! Measures the filter server with a broker, both started here: messages filtered per second when one in ten matches
-//! and when all do, uploaded and deployed, with the processor time of each process; the time of a switch; the time from an upload to the first match; many filters
+//! and when all do, uploaded, deployed and as an expression, with the processor time of each process; the time of a switch; the time from an upload to the first match; many filters
 //! at the same time; and how much an endless loop in one group's filter affects another group.
 
 use std::fmt::Write as _;
@@ -140,6 +140,18 @@ fn pull(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> Command 
     Command::request_with(request::PULL_MESSAGE, &header).with_serialize(SerializeType::Rocketmq)
 }
 
+/// An order in JSON, filled with items up to `size` bytes. It is larger only if its other fields do not fit.
+fn order(total: u32, size: usize) -> String {
+    const ITEM: &str =
+        r#"{"sku":"A-1042","name":"Desk lamp, brushed steel","count":2,"price":19.9}"#;
+    let with = |items: &str| {
+        format!(r#"{{"items":[{items}],"order":{{"total":{total}}},"country":"FR"}}"#)
+    };
+    let room = size.saturating_sub(with("").len());
+    let items = vec![ITEM; room / (ITEM.len() + 1)].join(",");
+    with(&items) + &" ".repeat(room - items.len())
+}
+
 /// Fills the queues: numbered messages with two properties that matter, and some that do not.
 fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
     let requests = Requests {
@@ -148,7 +160,7 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
         size: options.size,
     };
     call_once(broker, &requests.create_topic(&options.topic))?;
-    let body = vec![b'x'; options.size];
+    let bodies = Vec::from_iter((0..10).map(|n| order(101 - n, options.size)));
     let per_queue = options.messages.div_ceil(u64::from(options.queues));
     for queue in 0..i32::from(options.queues) {
         let mut caller = Caller::connect(broker)?;
@@ -164,7 +176,7 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
                 );
                 let record = BatchRecord {
                     flag: 0,
-                    body: &body,
+                    body: bodies[n as usize % bodies.len()].as_bytes(),
                     properties: properties.as_bytes(),
                 };
                 record.encode(&mut records)?;
@@ -415,6 +427,32 @@ fn deployed(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Compares an expression over the body with the uploaded filter on properties. Both keep one message in ten.
+fn expression(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
+    let text = "$.order.total > 100 AND $.country IN ('DE', 'FR')";
+    let attachment = FilterAttachment::of_expression(text, "Where", &options.topic);
+    Caller::connect(servers.broker.addr)?
+        .must(&Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))?;
+    let mut ratios = Vec::new();
+    for _ in 0..PAIRS {
+        let by_body = drain(options, servers, (&servers.broker, "Where"))?;
+        let uploaded = drain(options, servers, (&servers.filters, "Tenth"))?;
+        if by_body.kept != uploaded.kept {
+            bail!(
+                "the expression kept {} messages, not {}",
+                by_body.kept,
+                uploaded.kept
+            );
+        }
+        ratios.push(uploaded.seconds / by_body.seconds);
+    }
+    tell(format_args!(
+        "an expression over the body, one in 10 passes: {} of the rate of the uploaded filter",
+        spread(ratios)
+    ))?;
+    Ok(())
+}
+
 /// Runs everything; prints lines as they are known.
 pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
     let servers = Servers::start(options)?;
@@ -439,6 +477,7 @@ pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
         ))?;
     }
     deployed(options, &servers)?;
+    expression(options, &servers)?;
     let first = first_matches(options, servers.filters.addr)?;
     tell(format_args!(
         "from the upload of a module of {} bytes to its first match: {:.1} ms (median of {}, longest {:.1})",

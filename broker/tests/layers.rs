@@ -7,7 +7,6 @@ const ORDER: &[&str] = &[
     "config",
     "base",
     "statistics",
-    "selector/sql",
     "selector",
     "state",
     "log/records",

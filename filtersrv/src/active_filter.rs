@@ -1,4 +1,4 @@
-//! A filter in use by a group for a topic: its module, its instance, its statistics, and how long it is paused after
+//! A filter in use by a group for a topic: its code, its instance, its statistics, and how long it is paused after
 //! a time-out.
 
 use std::collections::HashMap;
@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use minimq_filter_engine::internal::{Explained, instantiate, reads_bodies};
-use minimq_filter_engine::{
-    Deployment, Filter, FilterContext, FilterHash, Instance, InstanceError,
-};
+use minimq_filter_engine::internal::{Explained, instantiate};
+use minimq_filter_engine::{Deployment, FilterContext, FilterHash, Instance, InstanceError};
 use minimq_protocol::body::FilterStats;
 use parking_lot::Mutex;
 
+use crate::evaluator::{Code, Evaluator};
 use crate::statistics::{Counts, Statistics};
 
 /// How long a filter is paused after it has timed out: at first, and at most. The pause doubles each time.
@@ -62,7 +61,7 @@ pub(crate) struct ActiveFilter {
     /// `None` if a consumer has uploaded it.
     pub(crate) deployment: Option<Arc<Deployment>>,
     pub(crate) reads_bodies: bool,
-    filter: Arc<Filter>,
+    code: Code,
     slot: Slot,
     statistics: Mutex<Statistics>,
     back_off: Mutex<BackOff>,
@@ -75,13 +74,14 @@ pub(crate) struct ActiveFilter {
 }
 
 impl ActiveFilter {
-    pub(crate) fn new(key: Key, class_name: Arc<str>, filter: Arc<Filter>) -> Self {
+    pub(crate) fn new(key: Key, class_name: Arc<str>, code: impl Into<Code>) -> Self {
+        let code = code.into();
         Self {
             key,
             class_name,
             deployment: None,
-            reads_bodies: reads_bodies(&filter),
-            filter,
+            reads_bodies: code.reads_bodies(),
+            code,
             slot: Slot::default(),
             statistics: Mutex::default(),
             back_off: Mutex::default(),
@@ -93,7 +93,7 @@ impl ActiveFilter {
 
     /// SHA-256 of the upload.
     pub(crate) fn hash(&self) -> FilterHash {
-        self.filter.hash()
+        self.code.hash()
     }
 
     /// Its instance.
@@ -101,11 +101,17 @@ impl ActiveFilter {
         &self.slot
     }
 
-    /// Returns the instance in the slot, or creates one if there is none or it must be replaced.
-    pub(crate) fn instance<'s>(
-        &self,
+    /// A module uses the instance in the slot, or a new one if there is none or it must be replaced. `limit` replaces the engine's
+    /// time limit for a message.
+    pub(crate) fn evaluator<'s>(
+        &'s self,
         slot: &'s mut Option<Instance>,
-    ) -> Result<&'s mut Instance, Explained<InstanceError>> {
+        limit: Option<Duration>,
+    ) -> Result<Evaluator<'s>, Explained<InstanceError>> {
+        let module = match &self.code {
+            Code::Module(module) => module,
+            Code::Expression(expression) => return Ok(Evaluator::Expression(expression)),
+        };
         // Drop the old instance first, because it counts towards the limits for the new one.
         let old = slot.take().filter(|instance| !instance.is_spent());
         let instance = match old {
@@ -116,10 +122,14 @@ impl ActiveFilter {
                     group: self.key.group.clone(),
                     class_name: self.class_name.clone(),
                 };
-                instantiate(&self.filter, context, self.deployment.clone())?
+                instantiate(module, context, self.deployment.clone())?
             }
         };
-        Ok(slot.insert(instance))
+        let instance = slot.insert(instance);
+        Ok(Evaluator::Module(match limit {
+            Some(limit) => instance.batch_within(limit),
+            None => instance.batch(),
+        }))
     }
 
     /// Drops the instance if it is not in use.
@@ -238,7 +248,7 @@ impl ActiveFilter {
             last_error: sums.last_error.clone(),
             matched: number(sums.matched),
             memory: number(memory as u64),
-            module_size: number(self.filter.size() as u64),
+            module_size: number(self.code.size() as u64),
             p50_nanos: number(sums.quantile(0.5)),
             p99_nanos: number(sums.quantile(0.99)),
             received: number(sums.received()),
@@ -438,13 +448,13 @@ mod tests {
         let memory = || filter.figures(0, Instant::now()).memory;
         assert_eq!(memory(), 0);
         filter
-            .instance(&mut filter.slot().try_lock().unwrap())
+            .evaluator(&mut filter.slot().try_lock().unwrap(), None)
             .unwrap();
         assert_eq!(memory(), 65_536);
         filter.rest();
         assert_eq!(memory(), 0);
         filter
-            .instance(&mut filter.slot().try_lock().unwrap())
+            .evaluator(&mut filter.slot().try_lock().unwrap(), None)
             .unwrap();
         assert_eq!(memory(), 65_536);
     }

@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minimq_filter_engine::internal::{self as engine, Explained};
-use minimq_filter_engine::{Failure, Instance, InstanceError};
+use minimq_filter_engine::internal::Explained;
+use minimq_filter_engine::{Instance, InstanceError};
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::name::UNIQ_KEY;
 use tokio::sync::Semaphore;
 
 use crate::active_filter::ActiveFilter;
 use crate::config::ErrorPolicy;
+use crate::evaluator::EvaluationError;
 use crate::statistics::Counts;
 
 /// Time limits for a filter that runs on the connection's task.
@@ -229,15 +230,11 @@ fn run_all(
         if collected.counts.received() > 0 && begin.elapsed() >= times.batch {
             return End::Undecided(offset);
         }
-        let instance = match filter.instance(slot) {
-            Ok(instance) => instance,
+        let mut evaluator = match filter.evaluator(slot, times.message) {
+            Ok(evaluator) => evaluator,
             Err(error) => return does_not_start(filter, collected, offset, &error),
         };
         // Processes messages until the instance must be replaced.
-        let mut batch = match times.message {
-            Some(limit) => instance.batch_within(limit),
-            None => instance.batch(),
-        };
         let mut last = Instant::now();
         while let Some(Ok(view)) = &next {
             if collected.counts.received() > 0 && last.duration_since(begin) >= times.batch {
@@ -247,8 +244,11 @@ fn run_all(
                 filter.was_in_time();
                 return End::Undecided(view.queue_offset());
             }
-            let verdict = engine::run(&mut batch, view);
-            if times.message.is_some() && verdict.as_ref().is_err_and(is_timeout) {
+            if times.message.is_some() && evaluator.may_overrun(view) {
+                return End::Undecided(view.queue_offset());
+            }
+            let verdict = evaluator.keeps(view);
+            if times.message.is_some() && verdict.as_ref().is_err_and(EvaluationError::is_timeout) {
                 return End::Undecided(view.queue_offset());
             }
             let now = Instant::now();
@@ -264,7 +264,7 @@ fn run_all(
             behind = Some(view.queue_offset().saturating_add(1));
             at = end;
             next = records.next();
-            if batch.is_spent() {
+            if evaluator.is_spent() {
                 break;
             }
         }
@@ -273,17 +273,13 @@ fn run_all(
     End::All
 }
 
-fn is_timeout(failure: &Explained<Failure>) -> bool {
-    matches!(failure.error, Failure::TimedOut(_))
-}
-
 /// Counts the decision about a message. Returns how the batch ends, if it ends here.
 fn decide(
     filter: &ActiveFilter,
     collected: &mut Collected<'_>,
     view: &MessageView<Bytes>,
     (begin, end): (usize, usize),
-    verdict: Result<bool, Explained<Failure>>,
+    verdict: Result<bool, EvaluationError>,
     policy: ErrorPolicy,
 ) -> Option<End> {
     let failure = match verdict {
@@ -312,7 +308,7 @@ fn decide(
     );
     tracing::debug!(%reason, offset, topic = %filter.key.topic, group = %filter.key.group, "the filter failed");
     collected.failed(offset, &reason);
-    let timed_out = is_timeout(&failure);
+    let timed_out = failure.is_timeout();
     if timed_out {
         filter.timed_out(Instant::now(), offset, &reason);
     }

@@ -8,11 +8,13 @@ use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
+use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT};
 use minimq_remoting::{Answers, ServerRequests};
 
 use crate::active_filter::{ActiveFilter, Key};
 use crate::batch::End;
+use crate::evaluator::{Code, Expression};
 use crate::handler::not_supported;
 use crate::state::State;
 use crate::upload::hash_of;
@@ -53,26 +55,42 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Compiles a module, and starts it with its parameters.
+/// Compiles a module or an expression, and starts it with its parameters.
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let header: LoadFilterRequest<'_> = command.header().map_err(text)?;
-    let hash = hash_of(&command.body).await;
-    let mut flight = state
-        .compiler
-        .compile(hash, command.body.clone())
-        .map_err(text)?;
-    let compiled = flight.land().await.map_err(text)?;
-    if let Some(attachment) = header.attachment {
-        let attachment = FilterAttachment::from_json(attachment.as_bytes()).map_err(text)?;
+    let attachment = header
+        .attachment
+        .map(|json| FilterAttachment::from_json(json.as_bytes()));
+    let attachment = attachment.transpose().map_err(text)?;
+    let compiled = match attachment.as_ref().and_then(FilterAttachment::expression) {
+        Some(expression) => Code::Expression(Expression {
+            compiled: WhereExpression::parse(expression).map_err(text)?,
+            max_body: state.engine.config().max_body_size,
+        }),
+        None => {
+            let hash = hash_of(&command.body).await;
+            let mut flight = state
+                .compiler
+                .compile(hash, command.body.clone())
+                .map_err(text)?;
+            let compiled = flight.land().await.map_err(text)?;
+            Code::Module(compiled)
+        }
+    };
+    if let Some(attachment) = attachment {
         let key = Key {
             topic: attachment.topic.as_str().into(),
             group: attachment.group.as_str().into(),
         };
-        let mut filter = ActiveFilter::new(key, attachment.filter().into(), compiled);
+        // The name goes into metrics, which everybody may read, and an expression may hold a secret.
+        let name = attachment
+            .expression()
+            .map_or_else(|| attachment.filter(), |_| attachment.name.clone());
+        let mut filter = ActiveFilter::new(key, name.into(), compiled);
         filter.deployment = Some(Arc::new(Deployment::new(attachment.parameters)));
         let start = move || {
             let started = filter
-                .instance(&mut filter.slot().blocking_lock())
+                .evaluator(&mut filter.slot().blocking_lock(), None)
                 .map(drop);
             started.map(|()| Arc::new(filter))
         };

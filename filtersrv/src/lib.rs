@@ -17,6 +17,7 @@ mod compiler;
 #[doc(hidden)]
 pub mod config;
 mod deployed;
+mod evaluator;
 mod filter_registry;
 mod flow;
 mod handler;

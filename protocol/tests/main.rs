@@ -18,3 +18,4 @@ mod round_trip;
 mod rules_golden;
 mod support;
 mod usual_send;
+mod where_expressions;

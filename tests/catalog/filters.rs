@@ -120,6 +120,28 @@ fn a_returning_set_and_a_new_one_apply_the_current_filters() {
 }
 
 #[test]
+fn an_expression_reaches_a_returning_set_and_a_new_one() {
+    let mut cluster = Setup::sets("ab")
+        .users()
+        .filter_servers()
+        .keys(["catalogWaitMillis=-1"])
+        .start_without_catalog();
+    fill(&cluster, "b");
+    cluster.ok("filter attach -g early -t T --where SequenceId<3");
+    cluster.ok("cluster init");
+    cluster.stop("b");
+    cluster.ok("filter attach -g late -t T --where SequenceId>4");
+    cluster.start("b");
+    cluster.add_set("c");
+    fill(&cluster, "c");
+    for set in ["b", "c"] {
+        assert_eq!(first_messages(&cluster, set, "early"), [1, 2]);
+        assert_eq!(first_messages(&cluster, set, "late"), [5, 6]);
+    }
+    assert_eq!(cluster.json("filter versions"), serde_json::json!([]));
+}
+
+#[test]
 fn an_elected_slave_applies_the_current_filters() {
     let mut cluster = Setup::sets("ab")
         .elections()

@@ -223,3 +223,37 @@ async fn messages_and_dead_letters_have_the_same_search_form() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_are_found_by_an_expression_over_the_body() {
+    let scene = Scene::start().await;
+    let console = &scene.console;
+    let producer = scene.client.producer("shops").new_topic_queues(1);
+    let producer = producer.build().await.unwrap();
+    for body in [r#"["lamp", 35]"#, "hello", r#"["piano", 4000]"#] {
+        producer
+            .send(Message::new("Sales", body).key("k"))
+            .await
+            .unwrap();
+    }
+    let query = form(&[("topic", "Sales"), ("where", "$[1] > 100")]);
+    for start in ["/messages?", "/messages?key=k&", "/tail?"] {
+        let page = minimq_testkit::wait::until_async("the match", async || {
+            let page = console.ask(&format!("GET {start}{query}"), &[], "").await;
+            page.body.contains("piano").then_some(page.body)
+        })
+        .await;
+        assert!(
+            !page.contains("lamp") && page.contains("eft out 1 message"),
+            "{page}"
+        );
+        assert!(next(&page).is_none_or(|next| next.contains("where=")));
+    }
+    let refused = console
+        .ask("GET /messages?topic=Sales&where=%24.", &[], "")
+        .await;
+    assert!(
+        refused.status == 400 && refused.body.contains("at byte 2"),
+        "{refused:?}"
+    );
+}

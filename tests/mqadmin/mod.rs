@@ -56,3 +56,4 @@ mod unreached;
 mod usage;
 mod users;
 mod values;
+mod where_expressions;

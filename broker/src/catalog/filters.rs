@@ -183,14 +183,16 @@ impl Catalog {
         let changed = self.change_journalled(|catalog, edits| {
             sender.check_again()?;
             self.filters.checked(&attachment)?;
-            // As a condition, this keeps another set from deleting the version meanwhile.
-            let filter = FilterEntry::name(&version.name, version.version);
-            edits.set(
-                &filter,
-                &catalog
-                    .get(&filter)?
-                    .unwrap_or_else(|| FilterEntry::of(&version)),
-            );
+            if attachment.expression().is_none() {
+                // As a condition, this keeps another set from deleting the version meanwhile.
+                let filter = FilterEntry::name(&version.name, version.version);
+                edits.set(
+                    &filter,
+                    &catalog
+                        .get(&filter)?
+                        .unwrap_or_else(|| FilterEntry::of(&version)),
+                );
+            }
             let name = AttachmentEntry::name(&attachment.group, &attachment.topic);
             let AttachmentEntry { other, .. } = catalog.get(&name)?.unwrap_or_default();
             edits.set(

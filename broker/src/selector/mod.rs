@@ -4,9 +4,9 @@
 pub mod bloom;
 mod pull_filter;
 pub mod registered;
-pub mod sql;
 pub mod stored_bits;
 pub(crate) mod timed;
 mod wanted;
 
+pub use minimq_protocol::internal::sql;
 pub use pull_filter::{PullFilter, filter_of, selector_of};

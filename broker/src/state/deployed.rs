@@ -42,6 +42,7 @@ impl OnError {
 pub(crate) struct Attached {
     pub(crate) attachment: FilterAttachment,
     pub(crate) on_error: OnError,
+    /// Empty for an expression.
     pub(crate) module: Bytes,
     /// Its field `attachment` stays empty.
     pub(crate) figures: Mutex<AttachedFilter>,
@@ -56,7 +57,7 @@ pub(crate) struct Attached {
 impl Attached {
     /// Whether its group must wait, because the module has yet to come from another set, or its record is damaged.
     pub(crate) fn lacks_module(&self) -> bool {
-        self.module.is_empty()
+        self.module.is_empty() && self.attachment.expression().is_none()
     }
 
     /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::{AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 
 use super::{Admin, body};
@@ -110,7 +110,7 @@ impl ClusterFilters {
 #[non_exhaustive]
 #[must_use = "some brokers may have been missed"]
 pub struct FilterChange {
-    /// The version that was deployed, attached, detached or deleted; 0 if all were deleted.
+    /// The version that was deployed, attached, detached or deleted; 0 if all were deleted, and for an expression.
     pub version: i32,
     /// The names of the brokers that have made it.
     pub done: Vec<String>,
@@ -224,6 +224,9 @@ impl Admin {
     /// From now on the group gets only those messages of the topic that the filter keeps. Replaces an earlier attachment, with its
     /// parameters and its policy. A broker that lacks the version gets it from another one.
     pub async fn attach_filter(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
+        if attachment.expression().is_some() {
+            return self.attach_expression(attachment).await;
+        }
         let all = self
             .filters_to_search(&attachment.name, attachment.version)
             .await?;
@@ -244,6 +247,25 @@ impl Admin {
             false => vec![attach.clone()],
         };
         self.change_all(&all, found.version, requests).await
+    }
+
+    async fn attach_expression(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
+        let all = self.deployed_filters().await?;
+        let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
+        let calls = all.brokers.iter().map(|broker| async {
+            let mut outcome = self.call_long(&broker.addr, attach.clone()).await;
+            // Only an older broker looks for a module.
+            if let Err(Error::Refused {
+                code: response::QUERY_NOT_FOUND,
+                remark,
+                ..
+            }) = &mut outcome
+            {
+                "an expression needs a broker of release 0.1.5 or later".clone_into(remark);
+            }
+            outcome.map(drop)
+        });
+        all.changed(0, join_all(calls).await)
     }
 
     /// From now on the group gets all messages of the topic again.

@@ -6,6 +6,7 @@ use minimq_testkit::layers::{Order, SourceTree};
 const ORDER: Order = Order(&[
     "config",
     "statistics",
+    "evaluator",
     "active_filter",
     "batch",
     "compiler",

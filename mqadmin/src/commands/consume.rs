@@ -182,6 +182,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     for (option, is_given) in [
         ("--begin", args.period.begin.is_some()),
         ("--end", args.period.end.is_some()),
+        ("--where", args.content.condition.is_some()),
         ("--text", args.content.text.is_some()),
     ] {
         if is_given && args.group.is_some() {
@@ -214,7 +215,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
             };
             selection.walk(cx, queue, offsets, write).await?;
         }
-        return output.finish();
+        return Ok(output.finish()?.with_warnings(selection.take_warning()));
     };
     if cx.dry_run {
         return Ok(Report::done(format!(

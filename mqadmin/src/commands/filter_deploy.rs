@@ -19,6 +19,7 @@ use crate::operations::catalog::applied::{Subject, confirm};
 use crate::queries::filter_deploy::{
     Attachment, Version, attachments, missed, parameters_text, versions,
 };
+use crate::queries::where_filter::WhereFilter;
 use crate::reach::Needs;
 use crate::report::{Colour, Report};
 use crate::text;
@@ -34,7 +35,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "filterAttach",
-        about: "Let a group get only the messages that a deployed filter keeps",
+        about: "Let a group get only the messages that a filter or an expression keeps",
         example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
         danger: None,
         run: &Run::of(attach),
@@ -80,7 +81,10 @@ struct FilterDeployArgs {
 #[derive(Args)]
 struct FilterAttachArgs {
     /// NAME for the newest version, or NAME@VERSION
-    filter: String,
+    filter: Option<String>,
+    /// In place of a filter: an expression over the JSON body and the properties, as "$.total > 100"
+    #[arg(long = "where", conflicts_with = "filter")]
+    condition: Option<WhereFilter>,
     /// The consumer group
     #[arg(short, long = "consumerGroup")]
     group: String,
@@ -88,10 +92,10 @@ struct FilterAttachArgs {
     #[arg(short, long)]
     topic: String,
     /// A parameter of the filter, as NAME=VALUE; may be repeated
-    #[arg(long = "param")]
+    #[arg(long = "param", conflicts_with = "condition")]
     parameters: Vec<Parameter>,
     /// No parameters. Without this or --param, another version of the same name keeps them
-    #[arg(long)]
+    #[arg(long, conflicts_with = "condition")]
     no_params: bool,
     /// If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
     #[arg(long)]
@@ -236,9 +240,22 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     .await)
 }
 
-async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
-    let (name, version) = name_and_version(&args.filter)?;
+/// The attachment as the command line gives it, without its policy.
+fn wanted(args: &FilterAttachArgs) -> Result<FilterAttachment, Failure> {
     let (group, topic) = (&args.group, &args.topic);
+    if let Some(condition) = &args.condition {
+        return Ok(FilterAttachment::of_expression(
+            condition.text(),
+            group,
+            topic,
+        ));
+    }
+    let Some(filter) = &args.filter else {
+        return Err(Failure::Usage(
+            "give the name of a deployed filter, or --where EXPRESSION".to_owned(),
+        ));
+    };
+    let (name, version) = name_and_version(filter)?;
     let mut attachment = FilterAttachment::new(name, group, topic);
     (attachment.version, attachment.parameters) = (version, parameters(&args.parameters)?);
     if args.no_params && !attachment.parameters.is_empty() {
@@ -246,7 +263,12 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
             "give either --param or --no-params".to_owned(),
         ));
     }
+    Ok(attachment)
+}
 
+async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
+    let mut attachment = wanted(args)?;
     // A mistyped topic would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
     cx.expect_all_sets(Needs::AnyMember).await?;
@@ -258,7 +280,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     // A switch that forgot the parameters could drop every message.
     if let Some(before) = before
         .max_by_key(|one| one.attached_timestamp)
-        .filter(|one| one.name == name)
+        .filter(|one| one.name == attachment.name)
     {
         attachment.on_error.clone_from(&before.on_error);
         if attachment.parameters.is_empty() && !args.no_params {
@@ -270,11 +292,18 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     }
     let unknown = unknown_group(cx, &all, group).await;
     let change = cx.admin.attach_filter(&attachment).await?;
-    let line = format!(
-        "group {group} consumes {topic} through {name}@{}",
-        change.version
-    );
-    let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
+    attachment.version = change.version;
+    let mut filter = attachment.filter();
+    let mut settings = format!("on an error: {}", attachment.on_error);
+    if attachment.expression().is_none() {
+        let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
+        filter = format!("through {filter}");
+        settings = format!(
+            "parameters: {}; {settings}",
+            parameters.as_deref().unwrap_or("none")
+        );
+    }
+    let line = format!("group {group} consumes {topic} {filter}");
     Ok(changed(
         cx,
         change,
@@ -282,11 +311,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         "the group's filter is unchanged there: repeat this command",
     )
     .await
-    .line(format!(
-        "parameters: {}; on an error: {}",
-        parameters.as_deref().unwrap_or("none"),
-        attachment.on_error
-    ))
+    .line(settings)
     .wrap_json(|mut json| {
         json["unknownGroup"] = unknown.is_some().into();
         json

@@ -7,6 +7,7 @@ use clap::Args;
 use minimq_client::admin::Expression;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
+use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::filter_deploy::{Parameter, name_and_version, parameters};
@@ -19,16 +20,18 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::StockPeriod;
 use crate::queries::reading::Walk;
+use crate::queries::shape::to_hex;
+use crate::queries::where_filter::WhereFilter;
 use crate::report::{Colour, Report};
 use crate::text;
-use crate::values::within;
+use crate::values::{refuse_without, within};
 
 /// How many failures and differences are listed.
 const TOLD: usize = 20;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterTest",
-    about: "Run a filter module locally on a file or on the messages of a topic",
+    about: "Run a filter module or an expression locally, on a file or on a topic",
     example: "filterTest big-orders.wasm -t Orders --max 1000",
     danger: None,
     run: &Run::of(test),
@@ -39,7 +42,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 #[command(mut_arg("end", |arg| arg.short(None).conflicts_with("file")))]
 struct FilterTestArgs {
     /// A file with the module (binary, text or base64), or a deployed NAME or NAME@VERSION
-    module: String,
+    module: Option<String>,
+    /// In place of a module: an expression over the JSON body and the properties, as "$.total > 100"
+    #[arg(long = "where", conflicts_with = "module")]
+    condition: Option<WhereFilter>,
     /// A parameter of the filter, as NAME=VALUE; may be repeated
     #[arg(long = "param")]
     parameters: Vec<Parameter>,
@@ -52,6 +58,9 @@ struct FilterTestArgs {
     /// Over the messages of this file, a JSON object a line; -: standard input
     #[arg(short, long)]
     file: Option<String>,
+    /// Each line of the file is only a message's body
+    #[arg(long)]
+    bodies: bool,
     /// The consumer group that the module sees
     #[arg(short, long = "consumerGroup")]
     group: Option<String>,
@@ -65,11 +74,60 @@ struct FilterTestArgs {
     print: bool,
 }
 
+enum TestedFilter {
+    Module(Box<LocalFilter>),
+    Expression(WhereFilter),
+}
+
+impl TestedFilter {
+    /// Only a module logs, and reads parameters.
+    fn module(&self) -> Option<&LocalFilter> {
+        match self {
+            Self::Module(module) => Some(module),
+            Self::Expression(_) => None,
+        }
+    }
+
+    fn hash(&self) -> String {
+        match self {
+            Self::Module(module) => module.hash(),
+            Self::Expression(expression) => {
+                to_hex(digest(&SHA256, expression.text().as_bytes()).as_ref())
+            }
+        }
+    }
+
+    fn size(&self) -> usize {
+        match self {
+            Self::Module(module) => module.size(),
+            Self::Expression(expression) => expression.text().len(),
+        }
+    }
+
+    fn omitted_log_lines(&self) -> u64 {
+        self.module().map_or(0, LocalFilter::omitted_log_lines)
+    }
+
+    fn unread_parameters(&self) -> Vec<String> {
+        self.module()
+            .map_or_else(Vec::new, LocalFilter::unread_parameters)
+    }
+
+    fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
+        match self {
+            Self::Module(module) => module.keeps(message),
+            Self::Expression(expression) => {
+                expression.keeps(message).map_err(|error| error.to_string())
+            }
+        }
+    }
+}
+
 /// A filter, and what it has decided.
 struct Tally {
-    /// The file, or `NAME@VERSION`.
+    /// The file, `NAME@VERSION`, or the expression.
     name: String,
-    filter: LocalFilter,
+    filter: TestedFilter,
     kept: u64,
     dropped: u64,
     failed: u64,
@@ -97,16 +155,21 @@ impl Tally {
             args.topic.as_deref().unwrap_or_default(),
             group,
         )?;
-        Ok(Self {
+        let module = filter.observed_with(parameters(&args.parameters)?);
+        Ok(Self::new(name, TestedFilter::Module(module.into())))
+    }
+
+    fn new(name: String, filter: TestedFilter) -> Self {
+        Self {
             name,
-            filter: filter.observed_with(parameters(&args.parameters)?),
+            filter,
             kept: 0,
             dropped: 0,
             failed: 0,
             failures: Vec::new(),
             log: Vec::new(),
             times: Vec::new(),
-        })
+        }
     }
 
     fn total(&self) -> u64 {
@@ -118,7 +181,9 @@ impl Tally {
         let begin = Instant::now();
         let verdict = self.filter.keeps(record);
         self.times.push(begin.elapsed());
-        self.log.extend(self.filter.take_log(&name));
+        if let Some(module) = self.filter.module() {
+            self.log.extend(module.take_log(&name));
+        }
         let (count, word) = match verdict {
             Ok(true) => (&mut self.kept, KEPT),
             Ok(false) => (&mut self.dropped, "dropped"),
@@ -240,10 +305,50 @@ impl Comparison {
     }
 }
 
+impl FilterTestArgs {
+    fn check(&self) -> Result<(), Failure> {
+        let lacks_module = self.module.is_none() && self.against.is_none();
+        refuse_without(
+            lacks_module && !self.parameters.is_empty(),
+            "--param",
+            "a module",
+        )?;
+        refuse_without(
+            lacks_module && self.group.is_some(),
+            "--consumerGroup",
+            "a module",
+        )?;
+        refuse_without(self.bodies && self.file.is_none(), "--bodies", "--file")
+    }
+
+    fn message_in(&self, line: &[u8]) -> Result<Described, String> {
+        if self.bodies {
+            return Ok(Described {
+                body: line.to_vec(),
+                ..Described::default()
+            });
+        }
+        Described::read(line)
+            .map_err(|why| format!("{why}. If each line is only a body, add --bodies"))
+    }
+}
+
 async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
+    args.check()?;
     let most = args.max;
     let (topic, file) = (args.topic.as_deref(), args.file.as_deref());
-    let mut tally = Tally::load(cx, args, &args.module).await?;
+    let mut tally = match (&args.condition, &args.module) {
+        (Some(condition), _) => Tally::new(
+            condition.text().to_owned(),
+            TestedFilter::Expression(condition.clone()),
+        ),
+        (None, Some(module)) => Tally::load(cx, args, module).await?,
+        (None, None) => {
+            return Err(Failure::Usage(
+                "give a module, or --where EXPRESSION".to_owned(),
+            ));
+        }
+    };
     let mut comparison = match args.against.as_deref() {
         Some(other) => Some(Comparison {
             other: Tally::load(cx, args, other).await?,
@@ -268,7 +373,8 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                 && let Some((number, line)) = source.next()?
             {
                 let wrong = |why: String| Failure::Usage(format!("{file} line {number}: {why}"));
-                let record = Described::read(&line)
+                let record = args
+                    .message_in(&line)
                     .and_then(|described| described.record(topic.unwrap_or_default()))
                     .map_err(wrong)?;
                 let kept = keeps(&mut tally, &|| format!("line {number}"), &record);

@@ -91,5 +91,8 @@ async fn find(cx: &Context, args: &FindMessagesArgs) -> Outcome {
         "messages": found.matches, "searched": found.searched, "left": found.left,
         "stopped": stop.as_ref().map(|(name, _)| name), "resume": stop.as_ref().map(|_| &found.resume),
     });
-    Ok(report.with_json(json).missing(found.missing))
+    Ok(report
+        .with_json(json)
+        .with_warnings(selection.take_warning())
+        .missing(found.missing))
 }

@@ -1,4 +1,4 @@
-//! Shows the messages of a topic as they arrive, filtered by tags, an SQL expression or a WebAssembly module.
+//! Shows the messages of a topic as they arrive, filtered by tags, expressions or a WebAssembly module.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -130,7 +130,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     if most == Some(0) {
         return Ok(Report::shown());
     }
-    while let Some((queue, next, messages, failed)) = pulls.next().await {
+    while let Some((queue, next, mut messages, failed)) = pulls.next().await {
         match failed {
             Some(error) if is_final(&error) => return Err(error.into()),
             Some(error) => {
@@ -143,7 +143,11 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                 failing.remove(&queue);
             }
         }
-        for message in messages.into_iter().filter(|one| selection.keeps(one)) {
+        messages.retain(|message| selection.keeps(message));
+        if let Some(warning) = selection.take_warning() {
+            warn(&format!("mqadmin tail: {warning}"));
+        }
+        for message in messages {
             if let Some(filter) = &mut filter {
                 match filter.keeps(message.record()) {
                     Ok(true) => {}

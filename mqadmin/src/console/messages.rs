@@ -86,7 +86,7 @@ async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Fa
     Ok(Listed {
         lines: lines.into_iter().map(|(line, _)| line).collect(),
         older,
-        notices: Vec::from_iter(notice),
+        notices: notice.into_iter().chain(selection.take_warning()).collect(),
         ..Listed::default()
     })
 }
@@ -96,6 +96,7 @@ fn form(fields: &Fields, by_name: bool) -> Markup {
     let mut inputs = message_inputs("since", "before").to_vec();
     inputs.extend([
         input("text", "Text in the body", ""),
+        input("where", "Where, in a JSON body", "$.order.total > 100"),
         input("sql", "SQL expression", "price > 10"),
         input("limit", "Search at most", &limit),
     ]);

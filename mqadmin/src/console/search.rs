@@ -11,6 +11,7 @@ use super::site::Site;
 use crate::failure::{Failure, FailureKind};
 use crate::queries::search::{Found, Search, Stop, readable};
 use crate::queries::selection::{Content, Selection};
+use crate::queries::where_filter::WhereFilter;
 
 /// Most messages that a search examines, unless its form says otherwise.
 pub(super) const LIMIT: i64 = 1_000_000;
@@ -23,10 +24,14 @@ const MAX_QUEUES: usize = 1024;
 const TAIL_LIMIT: i64 = 10_000;
 const TAIL_INTERVAL: u32 = 2;
 /// The query fields that select messages, other than by time.
-const LIVE: [&str; 6] = ["topic", "broker", "queue", "tag", "sql", "text"];
+const LIVE: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
 
 pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
+    let condition = fields.optional("where").map(str::parse::<WhereFilter>);
     let content = Content {
+        condition: condition
+            .transpose()
+            .map_err(|wrong| Failure::Usage(format!("the expression {}", wrong.0)))?,
         tags: fields.get("tag").to_owned(),
         sql: fields.optional("sql").map(str::to_owned),
         text: Some(fields.verbatim("text").into()),
@@ -66,6 +71,7 @@ async fn step(site: &Site, fields: &Fields, limit: i64) -> Result<Found<Line>, F
     let goes_on = |_, _| begin.elapsed() < STEP_TIME;
     let mut found = search.run(&site.cx, |one| Line::of(&one), goes_on).await?;
     found.missing.extend(notice);
+    found.missing.extend(selection.take_warning());
     Ok(found)
 }
 
@@ -85,7 +91,7 @@ pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Liste
     let limit = limit(fields)?;
     let before = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
     // Without a condition the first messages are all matches, so steps would only make the page short.
-    let is_selective = ["tag", "sql", "text"].map(|name| fields.verbatim(name)) != [""; 3];
+    let is_selective = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
     let most = if is_selective { limit / STEPS } else { limit };
     let found = step(site, fields, most.clamp(1, limit - before)).await?;
     let searched = before.saturating_add(found.searched);
@@ -140,7 +146,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let body = html! {
         p {
             "Topic " (topic_link(topic)) (condition("broker", "broker")) (condition("queue", "queue"))
-            (condition("tag", "tag")) (condition("where", "sql")) (condition("body with", "text"))
+            (condition("tag", "tag")) (condition("where", "sql")) (condition("where", "where")) (condition("body with", "text"))
         }
         div.actions {
             a.button href=(with_selection("/messages", fields, &[])) { "Pause" }

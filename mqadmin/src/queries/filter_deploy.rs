@@ -10,7 +10,11 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::text;
 
+/// Empty for an expression, which [`FilterAttachment::filter`] shows.
 pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
+    if attachment.expression().is_some() {
+        return String::new();
+    }
     let pairs = attachment.parameters.iter();
     let pairs = pairs.map(|(name, value)| text::quoted(&format!("{name}={value}")));
     text::one_line(&Vec::from_iter(pairs).join(" "), usize::MAX)

@@ -33,6 +33,7 @@ pub(crate) mod statistics;
 pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod traces;
+pub(crate) mod where_filter;
 
 use std::collections::BTreeMap;
 

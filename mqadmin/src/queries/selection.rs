@@ -1,4 +1,6 @@
-//! Selects messages by time, tag, SQL expression and text in the body.
+//! Selects messages by time, tag, SQL expression and the content of the body.
+
+use std::cell::RefCell;
 
 use clap::Args;
 use minimq_client::admin::Expression;
@@ -7,10 +9,12 @@ use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::subscription::TagExpression;
 
 use super::reading::{Span, Walk};
+use super::where_filter::WhereFilter;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::{Period, TimeRange};
+use crate::text;
 use crate::values::FreeText;
 
 /// Conditions for what a message contains.
@@ -22,6 +26,9 @@ pub(crate) struct Content {
     /// An SQL92 expression over properties; the broker must allow them
     #[arg(long)]
     pub(crate) sql: Option<String>,
+    /// An expression over the JSON body and the properties, as "$.total > 100"
+    #[arg(long = "where")]
+    pub(crate) condition: Option<WhereFilter>,
     /// Text that the body contains, in the same upper and lower case
     #[arg(long)]
     pub(crate) text: Option<FreeText>,
@@ -34,6 +41,15 @@ pub(crate) struct Selection {
     tags: TagExpression,
     sql: Option<String>,
     text: String,
+    condition: Option<WhereFilter>,
+    unreadable: RefCell<Option<Unreadable>>,
+}
+
+/// The messages whose bodies the where expression could not read.
+struct Unreadable {
+    count: u64,
+    /// The id of the first one, and the cause.
+    first: String,
 }
 
 impl Selection {
@@ -58,6 +74,8 @@ impl Selection {
             until_ms: end_ms,
             tags,
             sql: content.sql.clone(),
+            condition: content.condition.clone(),
+            unreadable: RefCell::default(),
             text: content.text.as_deref().unwrap_or_default().to_owned(),
         })
     }
@@ -78,6 +96,31 @@ impl Selection {
             && self.tags.matches(message.tag())
             && (self.text.is_empty()
                 || String::from_utf8_lossy(message.body()).contains(&self.text))
+            && self.meets_condition(message)
+    }
+
+    fn meets_condition(&self, message: &Delivery) -> bool {
+        let Some(condition) = &self.condition else {
+            return true;
+        };
+        condition.keeps(message.record()).unwrap_or_else(|error| {
+            let first = || Unreadable {
+                count: 0,
+                first: format!("{}: {error}", message.id()),
+            };
+            self.unreadable.borrow_mut().get_or_insert_with(first).count += 1;
+            false
+        })
+    }
+
+    /// Says so if messages were left out since the last call, because the where expression could not read them.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        let Unreadable { count, first } = self.unreadable.take()?;
+        Some(format!(
+            "left out {} that the expression cannot read, first {}",
+            text::count(count, "message"),
+            text::one_line(&first, usize::MAX)
+        ))
     }
 
     /// The offsets of a queue between which the period lies.

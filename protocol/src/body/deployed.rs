@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 
 use super::body;
 
+/// Stands for the filter's name in the attachment of an expression. No module can be deployed under it, so a release without
+/// expressions finds the module missing, and lets the group wait.
+const EXPRESSION_NAME: &str = "(expression)";
+/// The only parameter of such an attachment.
+const EXPRESSION_PARAMETER: &str = "where";
+
 body! {
     /// One version of a deployed filter.
     #[derive(Eq)]
@@ -23,7 +29,7 @@ body! {
 }
 
 body! {
-    /// Says that a group gets only those messages of a topic that a deployed filter keeps.
+    /// Says that a group gets only those messages of a topic that a deployed filter or an expression keeps.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct FilterAttachment: Standard {
@@ -62,9 +68,28 @@ impl FilterAttachment {
         }
     }
 
-    /// `NAME@VERSION`.
+    /// An expression over the JSON body and the properties, such as `$.total > 100`, with the policy `fail`. It needs no module.
+    pub fn of_expression(expression: &str, group: &str, topic: &str) -> Self {
+        Self {
+            parameters: [(EXPRESSION_PARAMETER.to_owned(), expression.to_owned())].into(),
+            ..Self::new(EXPRESSION_NAME, group, topic)
+        }
+    }
+
+    /// The expression, if it has one in place of a module.
+    pub fn expression(&self) -> Option<&str> {
+        let expression = self.parameters.get(EXPRESSION_PARAMETER)?;
+        (self.name == EXPRESSION_NAME).then_some(expression)
+    }
+
+    /// `NAME@VERSION`, or `where EXPRESSION` on one line.
     pub fn filter(&self) -> String {
-        format!("{}@{}", self.name, self.version)
+        match self.expression() {
+            Some(expression) => {
+                format!("where {}", expression.trim().replace(char::is_control, " "))
+            }
+            None => format!("{}@{}", self.name, self.version),
+        }
     }
 }
 

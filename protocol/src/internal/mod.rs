@@ -7,6 +7,7 @@ pub mod health;
 pub mod limits;
 pub mod remains;
 pub mod request_traits;
+pub mod sql;
 pub mod verdicts;
 
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
 use minimq_protocol::code::response;
 use minimq_protocol::header::FilterVersionRequest;
+use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
 use sha2::{Digest, Sha256};
@@ -35,6 +36,15 @@ fn refuse_if(is_wrong: bool, why: impl FnOnce() -> String) -> Result<(), Refusal
 fn other_module(name: &str, version: i32) -> String {
     format!(
         "{name}@{version} is another module at this broker: deploy the right one again, as a new version"
+    )
+}
+
+fn check_expression(attachment: &FilterAttachment, expression: &str) -> Result<(), Refusal> {
+    WhereExpression::parse(expression)
+        .map_err(|error| Refusal::error(format!("the expression is invalid: {error}")))?;
+    refuse_if(
+        attachment.version != 0 || !attachment.hash.is_empty() || attachment.parameters.len() > 1,
+        || "an expression has no version, hash or parameters: leave them out".to_owned(),
     )
 }
 
@@ -180,7 +190,7 @@ impl Filters {
         Ok(durability.until(writer.end()))
     }
 
-    /// The version that an attachment names. Refuses an attachment that is wrong.
+    /// The version that an attachment names, and its module. Both are empty for an expression. Refuses an attachment that is wrong.
     pub(crate) fn checked(
         &self,
         attachment: &FilterAttachment,
@@ -231,6 +241,10 @@ impl Filters {
                 )
             },
         )?;
+        if let Some(expression) = attachment.expression() {
+            check_expression(attachment, expression)?;
+            return Ok(Default::default());
+        }
         let (version, module) = self.found(&attachment.name, attachment.version)?;
         refuse_if(
             !attachment.hash.is_empty() && attachment.hash != version.hash,

@@ -76,7 +76,11 @@ impl MissingAttachments {
         self.by_set.read().iter().find_map(|(set, attachments)| {
             let attachment = attachments.iter().find(|one| is_meant(one))?;
             let FilterAttachment { group, topic, .. } = attachment;
-            let filter = attachment.filter();
+            // Health reports have this text, and an expression may hold a secret.
+            let filter = match attachment.expression() {
+                Some(_) => "--where EXPRESSION".to_owned(),
+                None => attachment.filter(),
+            };
             Some(format!(
                 "group {group} gets nothing of topic {topic} here, because this broker lacks the filter {filter} that {set} applies. \
                  Run `mqadmin filterAttach {filter} -g {group} -t {topic}`, or `mqadmin filterDetach -g {group} -t {topic}`"

@@ -203,5 +203,16 @@ async fn load(
         attachment: json.as_deref(),
     };
     let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
-    server.call(request, LOAD_TIME).await
+    let answer = server.call(request, LOAD_TIME).await?;
+    // An older filter server complains that the module is empty.
+    if answer.code != response::SUCCESS
+        && attachment.and_then(FilterAttachment::expression).is_some()
+    {
+        let remark = format!(
+            "{}. An expression needs a filter server of release 0.1.5 or later",
+            answer.remark()
+        );
+        return Ok(answer.with_remark(remark));
+    }
+    Ok(answer)
 }

@@ -196,11 +196,15 @@ async fn filters(
             ));
             continue;
         }
-        let mut entry =
-            json!({ "filter": own.name, "parameters": own.parameters, "onError": own.on_error });
-        if newest
-            .get(&own.name)
-            .is_none_or(|newest| newest.hash != own.hash)
+        let mut entry = match own.expression() {
+            Some(expression) => json!({ "where": expression }),
+            None => json!({ "filter": own.name, "parameters": own.parameters }),
+        };
+        entry["onError"] = json!(own.on_error);
+        if own.expression().is_none()
+            && newest
+                .get(&own.name)
+                .is_none_or(|newest| newest.hash != own.hash)
         {
             entry["pinned"] = module(&own.name, own.version).await?;
         }

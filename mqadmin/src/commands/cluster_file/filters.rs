@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
+use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::name::{
     FILTERSRV_CONSUMER_GROUP, RETRY_PREFIX, TOOLS_CONSUMER_GROUP, is_system_group,
 };
@@ -55,14 +56,10 @@ pub(super) async fn plan(
     // Pinned modules come first, so that a filter's own becomes its newest version.
     let mut pinned = BTreeMap::new();
     for (group, topic, entry) in attachments() {
-        if let Some(module) = &entry.pinned {
+        if let (Some(name), Some(module)) = (&entry.filter, &entry.pinned) {
             pinned.insert(
                 (group, topic),
-                planner.declare(
-                    &["groups", group, "filters", topic, "pinned"],
-                    &entry.filter,
-                    module,
-                ),
+                planner.declare(&["groups", group, "filters", topic, "pinned"], name, module),
             );
         }
     }
@@ -91,15 +88,21 @@ pub(super) async fn plan(
                 "tools and servers read as this group: use one of your own",
             );
         }
+        let Some(new) = planner.new_attachment(&path, group, topic, entry) else {
+            continue;
+        };
         let in_use = sets
             .iter()
             .filter_map(|set| set.attachment(group, topic))
-            .filter(|attachment| attachment.name == entry.filter);
+            .filter(|attachment| attachment.name == new.name);
         let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
-        let base = in_use
-            .cloned()
-            .unwrap_or_else(|| FilterAttachment::new(&entry.filter, group, topic));
-        let version = match pinned.get(&(group, topic)).or(declared.get(&entry.filter)) {
+        let mut base = in_use.unwrap_or(&new).clone();
+        if new.expression().is_some() {
+            base.parameters = new.parameters;
+            planner.attach(&path, base, entry, FilterVersion::default());
+            continue;
+        }
+        let version = match pinned.get(&(group, topic)).or(declared.get(&base.name)) {
             Some(version) => version.clone(),
             None => {
                 let deployed = planner.plan.check(
@@ -116,6 +119,33 @@ pub(super) async fn plan(
 }
 
 impl Planner<'_> {
+    /// An attachment with the entry's filter or expression, and otherwise the defaults.
+    fn new_attachment(
+        &mut self,
+        path: &[&str],
+        group: &str,
+        topic: &str,
+        entry: &Attachment,
+    ) -> Option<FilterAttachment> {
+        match (&entry.filter, &entry.expression) {
+            (Some(name), None) => Some(FilterAttachment::new(name, group, topic)),
+            (None, Some(expression)) if entry.pinned.is_none() && entry.parameters.is_none() => {
+                self.plan.check(
+                    &[path, &["where"]].concat(),
+                    WhereExpression::parse(expression),
+                )?;
+                Some(FilterAttachment::of_expression(expression, group, topic))
+            }
+            _ => {
+                self.plan.mistake(
+                    path,
+                    "give either filter or where. Only a filter has parameters, or is pinned",
+                );
+                None
+            }
+        }
+    }
+
     fn declare(&mut self, path: &[&str], name: &str, entry: &Module) -> Option<FilterVersion> {
         if !(1..=MAX_NAME_LEN).contains(&name.len())
             || !name
@@ -244,11 +274,15 @@ fn may_drop_more(before: &FilterAttachment, after: &FilterAttachment) -> bool {
 }
 
 fn settings(attachment: &FilterAttachment) -> Settings {
-    Settings::from([
-        ("filter".to_owned(), json!(attachment.filter())),
-        ("parameters".to_owned(), json!(attachment.parameters)),
-        ("onError".to_owned(), json!(attachment.on_error)),
-    ])
+    let mut settings = match attachment.expression() {
+        Some(expression) => Settings::from([("where".to_owned(), json!(expression))]),
+        None => Settings::from([
+            ("filter".to_owned(), json!(attachment.filter())),
+            ("parameters".to_owned(), json!(attachment.parameters)),
+        ]),
+    };
+    settings.insert("onError".to_owned(), json!(attachment.on_error));
+    settings
 }
 
 fn load(source: &Source, entry: &Module) -> Result<Bytes, Failure> {

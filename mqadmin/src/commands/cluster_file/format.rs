@@ -70,10 +70,12 @@ pub(super) struct Module {
 #[serde(
     deny_unknown_fields,
     rename_all = "camelCase",
-    expecting = "`filter: NAME`"
+    expecting = "`filter: NAME` or `where: EXPRESSION`"
 )]
 pub(super) struct Attachment {
-    pub(super) filter: String,
+    pub(super) filter: Option<String>,
+    #[serde(rename = "where")]
+    pub(super) expression: Option<String>,
     /// For a group that uses another module than the filter's entry. Version numbers differ from cluster to cluster.
     pub(super) pinned: Option<Module>,
     pub(super) parameters: Option<BTreeMap<String, String>>,

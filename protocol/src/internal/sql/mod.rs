@@ -1,28 +1,31 @@
-//! SQL92 selectors as RocketMQ's broker reads and evaluates them (`SelectorParser` of RocketMQ 4.9.8): compiled once a
-//! subscription, evaluated against properties that are looked up only when the selector asks.
+//! SQL92 expressions, in two dialects with one parser and one evaluator. A [`Selector`] is a consumer's subscription, as RocketMQ's
+//! broker reads and evaluates it (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] also has paths into a JSON body, and
+//! exact numbers.
 //!
-//! `lexer` makes tokens, `parser` the checked expression, `evaluate` runs it, `number` reads
-//! numbers as Java does, `find` finds the properties that a selector names.
+//! `lexer` makes tokens, `parser` the checked expression, and `evaluate` runs it. `find` finds the properties that it names, and
+//! `body` the values of its `paths`. `number` reads numbers as Java does, and `decimal` without rounding.
 
-use minimq_protocol::properties::Properties;
+use crate::properties::Properties;
 
+mod body;
+mod decimal;
 mod error;
 mod evaluate;
 mod find;
 mod lexer;
 mod number;
 mod parser;
+mod paths;
+mod value;
+mod where_expression;
 
+pub use body::{MAX_BODY_DEPTH, UnreadableBody};
 pub use error::{MAX_DEPTH, MAX_LENGTH, SelectorError};
 pub use evaluate::EvaluationError;
-
-/// Nesting up to which a selector is compiled on the caller's own stack.
-const SHALLOW: usize = 32;
-/// Stack of the thread that compiles a deeper one, in bytes.
-const DEEP_STACK: usize = 32 * 1024 * 1024;
+pub use where_expression::{MAX_WHERE_LENGTH, WhereExpression};
 
 /// Roughly the most memory that the selector of this text takes. Each name gets a searcher of some hundred bytes.
-pub(crate) fn compiled_bytes(text: &str) -> usize {
+pub fn compiled_bytes(text: &str) -> usize {
     text.len().min(MAX_LENGTH) * 32
 }
 
@@ -32,7 +35,7 @@ pub struct Selector {
     root: parser::Expression,
     names: find::Names,
     /// See `compiled_bytes`.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
 }
 
 impl PartialEq for Selector {
@@ -48,20 +51,11 @@ impl Selector {
         if text.len() > MAX_LENGTH {
             return Err(SelectorError::TooLong(text.len()));
         }
-        let root = if possible_depth(text) <= SHALLOW {
-            parser::parse(text)
-        } else {
-            parse_deep(text)
-        };
-        root.map(|root| {
-            let mut names = Vec::new();
-            root.names(&mut names);
-            let names = find::Names::new(names);
-            Self {
-                root,
-                names,
-                bytes: compiled_bytes(text),
-            }
+        let tree = parser::parse(text, lexer::Dialect::Subscription)?;
+        Ok(Self {
+            names: find::Names::new(tree.property_names()),
+            root: tree.root,
+            bytes: compiled_bytes(text),
         })
     }
 
@@ -71,7 +65,7 @@ impl Selector {
         &self,
         lookup: impl Fn(&str) -> Option<&'p str>,
     ) -> Result<Option<bool>, EvaluationError> {
-        evaluate::evaluate(&self.root, &lookup)
+        evaluate::evaluate(&self.root, &evaluate::Lookup::new(lookup))
     }
 
     /// Whether a message with these properties is delivered: unknown and errors are no match.
@@ -85,31 +79,6 @@ impl Selector {
         let found = self.names.of(properties.as_bytes());
         self.matches(|name| found.get(name))
     }
-}
-
-/// How deep the parser may recurse at most for this text.
-fn possible_depth(text: &str) -> usize {
-    let nots = text
-        .as_bytes()
-        .windows(3)
-        .filter(|w| w.eq_ignore_ascii_case(b"not"))
-        .count();
-    nots + text
-        .bytes()
-        .filter(|b| matches!(b, b'(' | b'+' | b'-'))
-        .count()
-}
-
-/// Compiles on a thread with room for [`MAX_DEPTH`] levels; rare, and never per message.
-fn parse_deep(text: &str) -> Result<parser::Expression, SelectorError> {
-    std::thread::scope(|scope| {
-        std::thread::Builder::new()
-            .stack_size(DEEP_STACK)
-            .spawn_scoped(scope, || parser::parse(text))
-            .ok()
-            .and_then(|thread| thread.join().ok())
-            .unwrap_or(Err(SelectorError::TooDeep(0)))
-    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,18 @@
 //! Splits text into tokens. The longest match wins, as in the original's generated scanner. Only reads as far as tokens
 //! are requested.
 
+use super::decimal::Decimal;
 use super::error::SelectorError;
 use super::number;
+use super::paths::Step;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    /// Exactly RocketMQ's: properties, and Java's numbers.
+    Subscription,
+    /// Properties, paths into the body, and exact numbers.
+    Where,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
@@ -11,6 +21,8 @@ pub(super) enum Token {
     Int(i32),
     Long(i64),
     Double(f64),
+    Decimal(Box<str>),
+    Path(Vec<Step>),
     Keyword(Keyword),
     Symbol(&'static str),
     End,
@@ -45,12 +57,17 @@ const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+"
 
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
+    pub(super) dialect: Dialect,
     at: usize,
 }
 
 impl<'t> Lexer<'t> {
-    pub(super) fn new(text: &'t str) -> Self {
-        Self { text, at: 0 }
+    pub(super) fn new(text: &'t str, dialect: Dialect) -> Self {
+        Self {
+            text,
+            dialect,
+            at: 0,
+        }
     }
 
     fn rest(&self) -> &'t str {
@@ -66,9 +83,11 @@ impl<'t> Lexer<'t> {
             return Ok((Token::End, at));
         };
         let (token, length) = if first == '\'' {
-            string(rest).ok_or(SelectorError::Unterminated { what: "string", at })?
+            return Ok((Token::Text(self.quoted(first)?), at));
+        } else if self.is_at_path() {
+            return Ok((Token::Path(self.path()?), at));
         } else if first.is_ascii_digit() || first == '.' {
-            number_token(rest, at)?
+            number_token(rest, at, self.dialect)?
         } else if is_name_start(first) {
             word(rest)
         } else if let Some(symbol) = SYMBOLS.iter().find(|s| rest.starts_with(**s)) {
@@ -81,6 +100,107 @@ impl<'t> Lexer<'t> {
         };
         self.at += length;
         Ok((token, at))
+    }
+
+    fn take(&mut self, wanted: char) -> bool {
+        let is_there = self.rest().starts_with(wanted);
+        if is_there {
+            self.at += wanted.len_utf8();
+        }
+        is_there
+    }
+
+    /// The text from here on whose characters are all wanted.
+    fn peek_while(&self, is_wanted: impl Fn(char) -> bool) -> &'t str {
+        self.rest().split(|c| !is_wanted(c)).next().unwrap_or("")
+    }
+
+    fn unexpected(&self, expected: &'static str) -> SelectorError {
+        let next = self.rest().chars().next();
+        SelectorError::Unexpected {
+            expected,
+            found: next.map_or_else(|| "the end".to_owned(), |c| format!("{c:?}")),
+            at: self.at,
+        }
+    }
+
+    /// A text between two of these quotes. A quote inside it is doubled.
+    fn quoted(&mut self, quote: char) -> Result<String, SelectorError> {
+        let at = self.at;
+        let mut pieces = Vec::new();
+        while self.take(quote) {
+            let (piece, _) = self
+                .rest()
+                .split_once(quote)
+                .ok_or(SelectorError::Unterminated { what: "string", at })?;
+            self.at += piece.len() + quote.len_utf8();
+            pieces.push(piece);
+        }
+        Ok(pieces.join(&quote.to_string()))
+    }
+
+    /// `$name` is a property. In a subscription, so is a lone `$`.
+    fn is_at_path(&self) -> bool {
+        self.rest()
+            .strip_prefix('$')
+            .is_some_and(|after| match self.dialect {
+                Dialect::Subscription => after.starts_with(['.', '[']),
+                Dialect::Where => !after.starts_with(is_name_part),
+            })
+    }
+
+    fn path(&mut self) -> Result<Vec<Step>, SelectorError> {
+        if self.dialect == Dialect::Subscription {
+            return Err(SelectorError::Meaning {
+                what: "an SQL subscription cannot read the body: use `mqadmin filter attach --where` for the `$.` path",
+                at: self.at,
+            });
+        }
+        self.take('$');
+        let mut steps = Vec::new();
+        loop {
+            if self.take('.') {
+                steps.push(self.quoted_member_or(Self::member)?);
+            } else if self.take('[') {
+                steps.push(self.quoted_member_or(Self::element)?);
+                if !self.take(']') {
+                    return Err(self.unexpected("]"));
+                }
+            } else if self.rest().starts_with('-') {
+                return Err(self.unexpected("quotes around a name with a hyphen"));
+            } else {
+                return Ok(steps);
+            }
+        }
+    }
+
+    fn quoted_member_or(
+        &mut self,
+        unquoted: fn(&mut Self) -> Result<Step, SelectorError>,
+    ) -> Result<Step, SelectorError> {
+        match self.rest().chars().next() {
+            Some(quote @ ('\'' | '"')) => self.quoted(quote).map(Step::Member),
+            _ => unquoted(self),
+        }
+    }
+
+    /// `$.items.0` is refused, because it would never find an array's element.
+    fn member(&mut self) -> Result<Step, SelectorError> {
+        let name = self.peek_while(|c| c.is_alphanumeric() || is_name_start(c));
+        if name.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(self.unexpected("a field's name (or an index in brackets)"));
+        }
+        self.at += name.len();
+        Ok(Step::Member(name.to_owned()))
+    }
+
+    fn element(&mut self) -> Result<Step, SelectorError> {
+        let digits = self.peek_while(|c| c.is_ascii_digit());
+        let index = digits
+            .parse()
+            .map_err(|_| self.unexpected("an index from 0, or a name in quotes"))?;
+        self.at += digits.len();
+        Ok(Step::Element(index))
     }
 
     fn skip_blanks_and_comments(&mut self) -> Result<(), SelectorError> {
@@ -112,10 +232,12 @@ fn is_name_start(c: char) -> bool {
     c.is_ascii_alphabetic() || c == '_' || c == '$'
 }
 
+fn is_name_part(c: char) -> bool {
+    is_name_start(c) || c.is_ascii_digit()
+}
+
 fn word(rest: &str) -> (Token, usize) {
-    let length = rest
-        .find(|c: char| !is_name_start(c) && !c.is_ascii_digit())
-        .unwrap_or(rest.len());
+    let length = rest.find(|c: char| !is_name_part(c)).unwrap_or(rest.len());
     let name = &rest[..length];
     let keyword = KEYWORDS
         .iter()
@@ -126,25 +248,8 @@ fn word(rest: &str) -> (Token, usize) {
     )
 }
 
-/// `'…'` with doubled quotes inside.
-fn string(rest: &str) -> Option<(Token, usize)> {
-    let mut value = String::new();
-    let mut at = 1;
-    loop {
-        let piece = rest.get(at..)?;
-        let end = piece.find('\'')?;
-        value.push_str(&piece[..end]);
-        at += end + 1;
-        if !piece[end + 1..].starts_with('\'') {
-            return Some((Token::Text(value), at));
-        }
-        value.push('\'');
-        at += 1;
-    }
-}
-
 /// The longer of an integer and a float that begin here.
-fn number_token(rest: &str, at: usize) -> Result<(Token, usize), SelectorError> {
+fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize), SelectorError> {
     let digits = |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let byte = |i: usize| rest.as_bytes().get(i).copied();
     let out_of_range = |length: usize| SelectorError::Number {
@@ -167,6 +272,10 @@ fn number_token(rest: &str, at: usize) -> Result<(Token, usize), SelectorError> 
         } else {
             mantissa
         };
+    }
+    if dialect == Dialect::Where {
+        Decimal::parse(&rest[..end]).ok_or_else(|| out_of_range(end))?;
+        return Ok((Token::Decimal(rest[..end].into()), end));
     }
     if point || end > mantissa {
         let value = number::double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);

@@ -1,8 +1,17 @@
 //! Tokens to a checked expression: the grammar and the compile-time checks of `SelectorParser` in RocketMQ 4.9.8.
 //! The searches in text are those of 5.x. Chains of AND and OR are flat, so that a long selector does not nest.
 
+use super::decimal::Decimal;
 use super::error::{MAX_DEPTH, SelectorError};
-use super::lexer::{Keyword, Lexer, Token};
+use super::lexer::{Dialect, Keyword, Lexer, Token};
+use super::paths::{PathId, Paths};
+
+/// Nesting up to which a selector is compiled on the caller's own stack.
+const SHALLOW: usize = 32;
+/// Stack of the thread that compiles a deeper one, in bytes.
+const DEEP_STACK: usize = 32 * 1024 * 1024;
+/// Deepest nesting on the left of BETWEEN. That side is copied, so each BETWEEN inside it doubles the size.
+const MAX_COPIED_DEPTH: usize = 8;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Constant {
@@ -12,6 +21,8 @@ pub(super) enum Constant {
     Int(i32),
     Long(i64),
     Double(f64),
+    /// A text that [`Decimal`] can read.
+    Decimal(Box<str>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +52,7 @@ const SEARCHES: [(&str, Place); 3] = [
 pub(super) enum Expression {
     Constant(Constant),
     Property(String),
+    Field(PathId),
     Negate(Box<Expression>),
     Not(Box<Expression>),
     /// A bare property where a boolean is wanted.
@@ -67,9 +79,9 @@ pub(super) enum Expression {
 
 impl Expression {
     /// Adds the properties it names.
-    pub(super) fn names(&self, out: &mut Vec<Box<str>>) {
+    fn names(&self, out: &mut Vec<Box<str>>) {
         match self {
-            Self::Constant(_) => {}
+            Self::Constant(_) | Self::Field(_) => {}
             Self::Property(name) | Self::AsBool(name) | Self::In { property: name, .. } => {
                 out.push(name.as_str().into());
             }
@@ -119,28 +131,85 @@ impl Node {
         !matches!(
             self.expression,
             Expression::Property(_)
+                | Expression::Field(_)
                 | Expression::Negate(_)
                 | Expression::Constant(
-                    Constant::Text(_) | Constant::Int(_) | Constant::Long(_) | Constant::Double(_)
+                    Constant::Text(_)
+                        | Constant::Int(_)
+                        | Constant::Long(_)
+                        | Constant::Double(_)
+                        | Constant::Decimal(_)
                 )
         )
     }
 }
 
-pub(super) fn parse(text: &str) -> Result<Expression, SelectorError> {
-    let mut lexer = Lexer::new(text);
+/// A whole expression, with the paths that its fields refer to.
+#[derive(Debug, Clone)]
+pub(super) struct Tree {
+    pub(super) root: Expression,
+    pub(super) paths: Paths,
+}
+
+impl Tree {
+    pub(super) fn property_names(&self) -> Vec<Box<str>> {
+        let mut names = Vec::new();
+        self.root.names(&mut names);
+        names
+    }
+}
+
+pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
+    if possible_depth(text) <= SHALLOW {
+        parse_here(text, dialect)
+    } else {
+        parse_deep(text, dialect)
+    }
+}
+
+/// How deep the parser may recurse at most for this text.
+fn possible_depth(text: &str) -> usize {
+    let nots = text
+        .as_bytes()
+        .windows(3)
+        .filter(|w| w.eq_ignore_ascii_case(b"not"))
+        .count();
+    nots + text
+        .bytes()
+        .filter(|b| matches!(b, b'(' | b'+' | b'-'))
+        .count()
+}
+
+/// Compiles on a thread with room for [`MAX_DEPTH`] levels; rare, and never per message.
+fn parse_deep(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .stack_size(DEEP_STACK)
+            .spawn_scoped(scope, || parse_here(text, dialect))
+            .ok()
+            .and_then(|thread| thread.join().ok())
+            .unwrap_or(Err(SelectorError::TooDeep(0)))
+    })
+}
+
+fn parse_here(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
+    let mut lexer = Lexer::new(text, dialect);
     let (token, at) = lexer.next()?;
     let mut parser = Parser {
         lexer,
         token,
         at,
         open: 0,
+        paths: Paths::default(),
     };
     let node = parser.or()?;
     if !parser.is_at_end() {
         return Err(parser.unexpected("a comparison, AND, OR or the end"));
     }
-    Ok(parser.boolean(node)?.expression)
+    Ok(Tree {
+        root: parser.boolean(node)?.expression,
+        paths: parser.paths,
+    })
 }
 
 struct Parser<'t> {
@@ -148,6 +217,7 @@ struct Parser<'t> {
     token: Token,
     at: usize,
     open: usize,
+    paths: Paths,
 }
 
 type Parsed = Result<Node, SelectorError>;
@@ -201,6 +271,8 @@ impl Parser<'_> {
             Token::Int(n) => n.to_string(),
             Token::Long(n) => n.to_string(),
             Token::Double(n) => n.to_string(),
+            Token::Decimal(n) => n.to_string(),
+            Token::Path(_) => "a path".to_owned(),
         };
         SelectorError::Unexpected {
             expected,
@@ -246,9 +318,15 @@ impl Parser<'_> {
         )
     }
 
-    /// Refuses what can never be a boolean; a bare property is read as one.
+    /// Refuses what can never be a boolean; a bare property or path is read as one.
     fn boolean(&self, node: Node) -> Parsed {
         match node.expression {
+            Expression::Property(_) | Expression::Field(_)
+                if self.lexer.dialect == Dialect::Where =>
+            {
+                let truth = Node::leaf(Expression::Constant(Constant::Bool(true)));
+                self.pair(node, truth, Expression::Equal)
+            }
             Expression::Property(name) => Ok(Node::leaf(Expression::AsBool(name))),
             _ if node.is_boolean() => Ok(node),
             _ => Err(self.wrong("a number or text where a condition is needed")),
@@ -389,10 +467,12 @@ impl Parser<'_> {
         let high = self.unary()?;
         if !negated
             && let (Some(low), Some(high)) = (low.constant(), high.constant())
-            && let (Some(low), Some(high)) = (as_double(low), as_double(high))
-            && low > high
+            && is_above(low, high) == Some(true)
         {
             return Err(self.wrong("the lower bound of BETWEEN is above the upper one"));
+        }
+        if value.depth > MAX_COPIED_DEPTH {
+            return Err(self.wrong("BETWEEN needs a number on its left, not a condition"));
         }
         let copy = Node {
             expression: value.expression.clone(),
@@ -419,6 +499,9 @@ impl Parser<'_> {
 
     fn in_list(&mut self, left: Node, negated: bool) -> Parsed {
         self.expect(Token::Symbol("("), "( behind IN")?;
+        if self.lexer.dialect == Dialect::Where {
+            return self.any_equal(&left.expression, negated);
+        }
         let mut values = Vec::new();
         loop {
             match self.advance()? {
@@ -440,6 +523,29 @@ impl Parser<'_> {
                 negated,
             })),
             _ => Err(self.wrong("IN needs a property name on its left")),
+        }
+    }
+
+    /// The rest of a list of IN whose values may have any type.
+    fn any_equal(&mut self, left: &Expression, negated: bool) -> Parsed {
+        if !matches!(left, Expression::Property(_) | Expression::Field(_)) {
+            return Err(self.wrong("IN needs a path or a property name on its left"));
+        }
+        let mut comparisons = Vec::new();
+        let mut below = 0;
+        self.deeper()?;
+        while comparisons.is_empty() || self.take(&Token::Symbol(","))? {
+            let comparison = self.equal(Node::leaf(left.clone()), Expression::Equal)?;
+            below = below.max(comparison.depth);
+            comparisons.push(comparison.expression);
+        }
+        self.open -= 1;
+        self.expect(Token::Symbol(")"), ") behind the list of IN")?;
+        let any = self.node(Expression::Or(comparisons), below)?;
+        if negated {
+            self.node(Expression::Not(Box::new(any.expression)), any.depth)
+        } else {
+            Ok(any)
         }
     }
 
@@ -528,6 +634,7 @@ impl Parser<'_> {
             Token::Int(n) => Constant::Int(*n),
             Token::Long(n) => Constant::Long(*n),
             Token::Double(n) => Constant::Double(*n),
+            Token::Decimal(n) => Constant::Decimal(n.clone()),
             Token::Keyword(Keyword::True) => Constant::Bool(true),
             Token::Keyword(Keyword::False) => Constant::Bool(false),
             Token::Keyword(Keyword::Null) => Constant::Null,
@@ -535,6 +642,11 @@ impl Parser<'_> {
                 let property = Expression::Property(name.clone());
                 self.advance()?;
                 return Ok(Node::leaf(property));
+            }
+            Token::Path(steps) => {
+                let field = Expression::Field(self.paths.add(steps));
+                self.advance()?;
+                return Ok(Node::leaf(field));
             }
             Token::Symbol("(") => {
                 self.advance()?;
@@ -549,6 +661,16 @@ impl Parser<'_> {
         self.advance()?;
         Ok(Node::leaf(Expression::Constant(constant)))
     }
+}
+
+/// `None` unless both are numbers.
+fn is_above(left: &Constant, right: &Constant) -> Option<bool> {
+    Some(match (left, right) {
+        (Constant::Decimal(left), Constant::Decimal(right)) => Decimal::parse(left)?
+            .compare(Decimal::parse(right)?)
+            .is_gt(),
+        _ => as_double(left)? > as_double(right)?,
+    })
 }
 
 fn as_double(constant: &Constant) -> Option<f64> {

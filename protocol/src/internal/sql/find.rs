@@ -3,9 +3,9 @@
 
 use std::cell::OnceCell;
 
+use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
-use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 
 /// How many values are remembered while one message is evaluated.
 const KEPT: usize = 8;
@@ -54,7 +54,7 @@ pub(super) struct Found<'n, 't> {
 }
 
 impl<'t> Found<'_, 't> {
-    /// The value of a property, by the rules of [`minimq_protocol::properties::Properties`].
+    /// The value of a property, by the rules of [`crate::properties::Properties`].
     pub(super) fn get(&self, name: &str) -> Option<&'t str> {
         let at = if self.names.len() <= KEPT {
             self.names.iter().position(|wanted| *wanted.name == *name)?
@@ -102,7 +102,7 @@ fn value_at_start(text: &[u8]) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::properties::Properties;
+    use crate::properties::Properties;
     use proptest::prelude::*;
 
     use super::*;

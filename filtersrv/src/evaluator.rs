@@ -1,0 +1,96 @@
+//! What decides on messages: a module in its sandbox, or an expression.
+
+use std::sync::Arc;
+
+use minimq_filter_engine::internal::{self as engine, Explained};
+use minimq_filter_engine::{Batch, Failure, Filter, FilterHash};
+use minimq_protocol::internal::sql::{UnreadableBody, WhereExpression};
+use minimq_protocol::message::MessageView;
+use minimq_protocol::sys_flag::message::is_compressed;
+
+/// Largest record whose body an expression reads under a short time limit.
+const MAX_QUICK_RECORD: usize = 16 << 10;
+
+/// The compiled form of a filter.
+pub(crate) enum Code {
+    Module(Arc<Filter>),
+    Expression(Expression),
+}
+
+pub(crate) struct Expression {
+    pub(crate) compiled: WhereExpression,
+    /// Largest body after decompression.
+    pub(crate) max_body: usize,
+}
+
+impl From<Arc<Filter>> for Code {
+    fn from(module: Arc<Filter>) -> Self {
+        Self::Module(module)
+    }
+}
+
+impl Code {
+    pub(crate) fn hash(&self) -> FilterHash {
+        match self {
+            Self::Module(module) => module.hash(),
+            Self::Expression(expression) => FilterHash::of(expression.compiled.text().as_bytes()),
+        }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Module(module) => module.size(),
+            Self::Expression(expression) => expression.compiled.text().len(),
+        }
+    }
+
+    pub(crate) fn reads_bodies(&self) -> bool {
+        match self {
+            Self::Module(module) => engine::reads_bodies(module),
+            Self::Expression(expression) => expression.compiled.reads_bodies(),
+        }
+    }
+}
+
+/// Why a filter did not decide on a message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EvaluationError {
+    #[error("{0}")]
+    Module(Explained<Failure>),
+    #[error(transparent)]
+    Body(#[from] UnreadableBody),
+}
+
+impl EvaluationError {
+    pub(crate) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Module(failure) if matches!(failure.error, Failure::TimedOut(_)))
+    }
+}
+
+/// A filter that is ready for a sequence of messages.
+pub(crate) enum Evaluator<'f> {
+    Module(Batch<'f>),
+    Expression(&'f Expression),
+}
+
+impl Evaluator<'_> {
+    pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, EvaluationError> {
+        match self {
+            Self::Module(batch) => engine::run(batch, message).map_err(EvaluationError::Module),
+            Self::Expression(Expression { compiled, max_body }) => {
+                Ok(compiled.keeps(message, *max_body)?)
+            }
+        }
+    }
+
+    /// Whether it could exceed a short time limit on this message. A module is interrupted then, but an expression is not.
+    pub(crate) fn may_overrun(&self, message: &MessageView) -> bool {
+        matches!(self, Self::Expression(expression) if expression.compiled.reads_bodies())
+            && (message.size() > MAX_QUICK_RECORD || is_compressed(message.sys_flag()))
+    }
+
+    /// Whether it must be replaced before the next message.
+    pub(crate) fn is_spent(&self) -> bool {
+        matches!(self, Self::Module(batch) if batch.is_spent())
+    }
+}

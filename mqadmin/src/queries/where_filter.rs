@@ -1,0 +1,34 @@
+//! The value of `--where`, which decides here as it would on a filter server.
+
+use std::str::FromStr;
+
+use minimq_protocol::internal::sql::{UnreadableBody, WhereExpression};
+use minimq_protocol::message::MessageView;
+
+use crate::values::WrongValue;
+
+/// Largest body after decompression: the default of a filter server's `maxMessageSize`.
+const MAX_BODY: usize = 4 << 20;
+
+#[derive(Clone)]
+pub(crate) struct WhereFilter(WhereExpression);
+
+impl FromStr for WhereFilter {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        WhereExpression::parse(text)
+            .map(Self)
+            .map_err(|error| WrongValue(format!("is invalid: {error}")))
+    }
+}
+
+impl WhereFilter {
+    pub(crate) fn text(&self) -> &str {
+        self.0.text()
+    }
+
+    pub(crate) fn keeps(&self, message: &MessageView) -> Result<bool, UnreadableBody> {
+        self.0.keeps(message, MAX_BODY)
+    }
+}

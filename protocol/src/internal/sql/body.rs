@@ -1,0 +1,280 @@
+//! Checks that a body is JSON (RFC 8259), and finds the values of an expression's paths, in one pass.
+//! The reader in `crate::json` does not fit: it accepts what only Java accepts, rounds numbers, and builds a whole tree.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::decimal::{Decimal, MAX_NUMBER_LEN};
+use super::paths::{PathId, Paths, ROOT};
+use super::value::Value;
+
+/// Deepest nesting of arrays and objects in a body.
+pub const MAX_BODY_DEPTH: usize = 128;
+
+/// An expression with up to this many paths needs no allocation for them.
+const USUAL_PATHS: usize = 8;
+
+/// Why an expression cannot read a body. Positions count from 0, after decompression.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnreadableBody {
+    /// It is damaged, or grows beyond the limit.
+    #[error("{0}")]
+    Compression(String),
+    /// It is not one JSON value in UTF-8.
+    #[error("the body is not JSON, at byte {0}")]
+    NotJson(usize),
+    /// It is nested deeper than [`MAX_BODY_DEPTH`].
+    #[error("the body is nested deeper than {MAX_BODY_DEPTH} levels, at byte {0}")]
+    TooDeep(usize),
+    /// A number that the expression names cannot be compared.
+    #[error(
+        "the number at byte {0} of the body has more than {MAX_NUMBER_LEN} characters, or an exponent beyond 32 bits"
+    )]
+    Number(usize),
+}
+
+/// What a path leads to.
+pub(super) enum Field<'b> {
+    Text(Cow<'b, str>),
+    Other(Value<'b>),
+}
+
+impl<'b> Field<'b> {
+    /// `json` is a valid value, or empty. `None` for a number past the limits.
+    fn of(json: &'b str) -> Option<Self> {
+        Some(Self::Other(match json.bytes().next() {
+            Some(b'"') => return Some(Self::Text(unescape(&json[1..json.len() - 1]))),
+            None | Some(b'n') => Value::Null,
+            Some(b't') => Value::Bool(true),
+            Some(b'f') => Value::Bool(false),
+            Some(b'[' | b'{') => Value::Structure,
+            Some(_) => Value::Decimal(Decimal::parse(json)?),
+        }))
+    }
+
+    pub(super) fn value(&self) -> Value<'_> {
+        match self {
+            Self::Text(text) => Value::Text(text),
+            Self::Other(value) => *value,
+        }
+    }
+}
+
+/// Returns a field for each [`PathId`]. `paths` must not be empty.
+pub(super) fn read_fields<'b>(
+    body: &'b [u8],
+    paths: &Paths,
+) -> Result<Vec<Field<'b>>, UnreadableBody> {
+    let text = simdutf8::compat::from_utf8(body)
+        .map_err(|error| UnreadableBody::NotJson(error.valid_up_to()))?;
+    let mut scanner = Scanner {
+        text,
+        paths,
+        spans: smallvec![0..0; paths.nodes.len()],
+    };
+    scanner.document().map_err(|fault| match fault {
+        Fault::Syntax(at) => UnreadableBody::NotJson(at),
+        Fault::Depth(at) => UnreadableBody::TooDeep(at),
+    })?;
+    let mut spans = scanner.spans;
+    let mut fields = Vec::with_capacity(spans.len());
+    for (id, node) in paths.nodes.iter().enumerate() {
+        // Of two members with one name the last counts, so what was found inside the first is void.
+        if !spans[node.parent].contains(&spans[id].start) {
+            spans[id] = 0..0;
+        }
+        let field = Field::of(&text[spans[id].clone()]);
+        fields.push(field.ok_or(UnreadableBody::Number(spans[id].start))?);
+    }
+    Ok(fields)
+}
+
+/// Smaller than [`UnreadableBody`], which makes the scan quicker.
+enum Fault {
+    Syntax(usize),
+    Depth(usize),
+}
+
+/// The position after what was scanned.
+type Scanned = Result<usize, Fault>;
+
+struct Scanner<'s> {
+    text: &'s str,
+    paths: &'s Paths,
+    /// By [`PathId`]. Empty while the path is not found.
+    spans: SmallVec<[Range<usize>; USUAL_PATHS]>,
+}
+
+impl Scanner<'_> {
+    fn byte(&self, at: usize) -> Option<u8> {
+        self.text.as_bytes().get(at).copied()
+    }
+
+    fn blanks(&self, mut at: usize) -> usize {
+        while matches!(self.byte(at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
+            at += 1;
+        }
+        at
+    }
+
+    fn word<const N: usize>(&self, at: usize, word: &[u8; N]) -> Scanned {
+        let is_there = (0..N).all(|index| self.byte(at + index) == Some(word[index]));
+        is_there.then_some(at + N).ok_or(Fault::Syntax(at))
+    }
+
+    fn document(&mut self) -> Scanned {
+        const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
+        let start = self.word(0, BYTE_ORDER_MARK).unwrap_or(0);
+        let end = self.value(start, Some(ROOT), 0)?;
+        (end == self.text.len())
+            .then_some(end)
+            .ok_or(Fault::Syntax(end))
+    }
+
+    /// A value with the blanks around it. `path` is `None` if no path leads to it or through it.
+    #[inline(always)]
+    fn value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> Scanned {
+        let at = self.blanks(at);
+        let end = match self.byte(at) {
+            Some(b'"') => self.rest_of_string(at + 1),
+            Some(b'{' | b'[') if depth == MAX_BODY_DEPTH => Err(Fault::Depth(at)),
+            Some(b'{') => self.rest_of_object(at + 1, path, depth + 1),
+            Some(b'[') => self.rest_of_array(at + 1, path, depth + 1),
+            Some(b't') => self.word(at, b"true"),
+            Some(b'f') => self.word(at, b"false"),
+            Some(b'n') => self.word(at, b"null"),
+            _ => self.number(at),
+        }?;
+        if let Some(path) = path {
+            self.spans[path] = at..end;
+        }
+        Ok(self.blanks(end))
+    }
+
+    fn rest_of_object(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> Scanned {
+        if let Ok(end) = self.word(self.blanks(at), b"}") {
+            return Ok(end);
+        }
+        loop {
+            let name = self.word(self.blanks(at), b"\"")?;
+            at = self.rest_of_string(name)?;
+            let inner = path.and_then(|path| {
+                self.paths.nodes[path].member(&unescape(&self.text[name..at - 1]))
+            });
+            at = self.word(self.blanks(at), b":")?;
+            at = self.value(at, inner, depth)?;
+            if self.byte(at) != Some(b',') {
+                return self.word(at, b"}");
+            }
+            at += 1;
+        }
+    }
+
+    fn rest_of_array(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> Scanned {
+        if let Ok(end) = self.word(self.blanks(at), b"]") {
+            return Ok(end);
+        }
+        let mut index = 0;
+        loop {
+            let inner = path.and_then(|path| self.paths.nodes[path].element(index));
+            at = self.value(at, inner, depth)?;
+            if self.byte(at) != Some(b',') {
+                return self.word(at, b"]");
+            }
+            at += 1;
+            index += 1;
+        }
+    }
+
+    #[inline(always)]
+    fn rest_of_string(&self, mut at: usize) -> Scanned {
+        let bytes = self.text.as_bytes();
+        loop {
+            at = end_of_plain(bytes, at);
+            if self.byte(at) == Some(b'"') {
+                return Ok(at + 1);
+            }
+            at += match bytes[at..] {
+                [
+                    b'\\',
+                    b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't',
+                    ..,
+                ] => 2,
+                [b'\\', b'u', a, b, c, d, ..] if [a, b, c, d].iter().all(u8::is_ascii_hexdigit) => {
+                    6
+                }
+                _ => return Err(Fault::Syntax(at)),
+            };
+        }
+    }
+
+    #[inline(always)]
+    fn number(&self, mut at: usize) -> Scanned {
+        at += usize::from(self.byte(at) == Some(b'-'));
+        at = self.word(at, b"0").or_else(|_| self.digits(at))?;
+        if self.byte(at) == Some(b'.') {
+            at = self.digits(at + 1)?;
+        }
+        if matches!(self.byte(at), Some(b'e' | b'E')) {
+            let has_sign = matches!(self.byte(at + 1), Some(b'+' | b'-'));
+            at = self.digits(at + 1 + usize::from(has_sign))?;
+        }
+        Ok(at)
+    }
+
+    fn digits(&self, at: usize) -> Scanned {
+        let mut end = at;
+        while matches!(self.byte(end), Some(b'0'..=b'9')) {
+            end += 1;
+        }
+        (end > at).then_some(end).ok_or(Fault::Syntax(at))
+    }
+}
+
+/// The position of the next quote, backslash or control character, or of the end. Looks at eight bytes at a time.
+#[inline(always)]
+fn end_of_plain(bytes: &[u8], mut at: usize) -> usize {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    // Sets the top bit of the first byte that is below the limit, and of none before it.
+    let below = |word: u64, limit: u8| word.wrapping_sub(each(limit)) & !word & each(0x80);
+    while let Some(chunk) = bytes[at..].first_chunk() {
+        let word = u64::from_le_bytes(*chunk);
+        // Flipping one bit swaps the quote with the blank, which puts it next to the control characters.
+        let found = below(word ^ each(b'"' ^ b' '), b' ' + 1) | below(word ^ each(b'\\'), 1);
+        if found != 0 {
+            return at + found.trailing_zeros() as usize / 8;
+        }
+        at += chunk.len();
+    }
+    let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | ..b' ');
+    at + bytes[at..].iter().take_while(is_plain).count()
+}
+
+/// The text between the quotes of a valid string. Half of a surrogate pair becomes U+FFFD.
+#[inline]
+fn unescape(mut rest: &str) -> Cow<'_, str> {
+    if end_of_plain(rest.as_bytes(), 0) == rest.len() {
+        return rest.into();
+    }
+    let mut units = Vec::with_capacity(rest.len());
+    while let Some((plain, escape)) = rest.split_once('\\') {
+        units.extend(plain.encode_utf16());
+        rest = &escape[1..];
+        units.push(match escape.as_bytes()[0] {
+            b'b' => 0x08,
+            b'f' => 0x0c,
+            b'n' => b'\n'.into(),
+            b'r' => b'\r'.into(),
+            b't' => b'\t'.into(),
+            b'u' => {
+                rest = &escape[5..];
+                u16::from_str_radix(&escape[1..5], 16).unwrap_or_default()
+            }
+            itself => itself.into(),
+        });
+    }
+    units.extend(rest.encode_utf16());
+    String::from_utf16_lossy(&units).into()
+}

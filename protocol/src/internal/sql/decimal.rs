@@ -1,0 +1,73 @@
+//! Decimal numbers that are compared digit by digit, so that none is rounded.
+
+use std::cmp::Ordering;
+
+/// Longest text of a number. An expression may compare one number a thousand times.
+pub(super) const MAX_NUMBER_LEN: usize = 1000;
+
+/// The value `0.DIGITS` times ten to the power of `exponent`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Decimal<'t> {
+    /// How the value compares with zero.
+    sign: Ordering,
+    /// From the first digit that is not zero to the last such digit. The point may stand among them.
+    digits: &'t str,
+    exponent: i64,
+}
+
+impl<'t> Decimal<'t> {
+    /// Reads digits with an optional sign, point and exponent.
+    pub(super) fn parse(text: &'t str) -> Option<Self> {
+        if text.len() > MAX_NUMBER_LEN {
+            return None;
+        }
+        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let (mantissa, exponent) = match unsigned
+            .bytes()
+            .position(|byte| matches!(byte, b'e' | b'E'))
+        {
+            Some(at) => (&unsigned[..at], unsigned[at + 1..].parse::<i32>().ok()?),
+            None => (unsigned, 0),
+        };
+        let point = mantissa.bytes().take_while(u8::is_ascii_digit).count();
+        let is_number = match &mantissa.as_bytes()[point..] {
+            [] | [b'.'] => point > 0,
+            [b'.', fraction @ ..] => fraction.iter().all(u8::is_ascii_digit),
+            _ => false,
+        };
+        let significant = mantissa.trim_start_matches(['0', '.']);
+        let first = mantissa.len() - significant.len();
+        let sign = if significant.is_empty() {
+            Ordering::Equal
+        } else if text.starts_with('-') {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        };
+        is_number.then(|| Self {
+            sign,
+            digits: significant.trim_end_matches(['0', '.']),
+            exponent: i64::from(exponent) + point as i64 - first as i64 + i64::from(first > point),
+        })
+    }
+
+    pub(super) fn negated(self) -> Self {
+        Self {
+            sign: self.sign.reverse(),
+            ..self
+        }
+    }
+
+    pub(super) fn compare(self, other: Self) -> Ordering {
+        let digits = |number: Self| number.digits.bytes().filter(u8::is_ascii_digit);
+        let by_size = self
+            .exponent
+            .cmp(&other.exponent)
+            .then_with(|| digits(self).cmp(digits(other)));
+        self.sign.cmp(&other.sign).then(match self.sign {
+            Ordering::Less => by_size.reverse(),
+            Ordering::Equal => Ordering::Equal,
+            Ordering::Greater => by_size,
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! `--where`: one expression for a group, for the commands that read messages, and in a cluster file.
+
+use minimq::{Cluster, Role};
+use minimq_client::{Client, Message};
+use minimq_protocol::body::FilterAttachment;
+use serde_json::json;
+
+use super::support::{Lab, WAIT, bare, runtime};
+
+/// Without blanks, so that it is one word of a line.
+const LARGE: &str = "($.order.total>100)AND($.country)IN('DE','FR')";
+
+/// A cluster whose topic `T` has these bodies in one queue. The producer compresses the large ones.
+fn lab_with(bodies: &[String]) -> Lab {
+    let runtime = runtime();
+    let lab = Lab {
+        cluster: runtime.block_on(Cluster::builder().start()).unwrap(),
+    };
+    lab.topic("T", 1);
+    runtime.block_on(async {
+        let client = Client::connect(lab.name_server()).await.unwrap();
+        let producer = client.producer("P").build().await.unwrap();
+        for body in bodies {
+            producer
+                .send(Message::new("T", body.clone()))
+                .await
+                .unwrap();
+        }
+        client.shutdown().await;
+    });
+    lab.stored("T", bodies.len() as i64);
+    lab
+}
+
+/// [`LARGE`] keeps the offsets 1 and 5, and cannot read 3 and 4.
+fn orders() -> Vec<String> {
+    let order = |total: f64, country: &str, note: &str| {
+        json!({ "order": { "total": total }, "country": country, "note": note }).to_string()
+    };
+    vec![
+        order(100.0, "DE", ""),
+        order(100.5, "DE", ""),
+        order(500.0, "US", ""),
+        "hello".to_owned(),
+        "[".repeat(200) + &"]".repeat(200),
+        order(101.0, "FR", &"compressed ".repeat(1000)),
+    ]
+}
+
+fn offsets(lines: &str) -> Vec<i64> {
+    let messages = serde_json::Deserializer::from_str(lines).into_iter::<serde_json::Value>();
+    messages
+        .map(|message| message.unwrap()["queueOffset"].as_i64().unwrap())
+        .collect()
+}
+
+/// The offsets of the next messages that a group gets.
+fn gets(lab: &Lab, group: &str, count: usize) -> Vec<i64> {
+    offsets(&lab.ok(&format!(
+        "topic consume T -g {group} --each json --max {count} --idle 60"
+    )))
+}
+
+#[test]
+fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
+    let lab = lab_with(&orders());
+    for policy in FilterAttachment::ON_ERROR {
+        let said = lab.ok(&format!(
+            "filter attach -g {policy} -t T --where {LARGE} --on-error {policy}"
+        ));
+        assert!(
+            said.contains(&format!("consumes T where {LARGE} at")),
+            "{said}"
+        );
+    }
+    assert_eq!(gets(&lab, "pass", 4), [1, 3, 4, 5]);
+    runtime()
+        .block_on(lab.cluster.restart_role(Role::Broker(0)))
+        .unwrap();
+    assert_eq!(gets(&lab, "drop", 2), [1, 5]);
+    let figures = &lab.json("filterAttachments -g drop")[0];
+    assert_eq!(
+        ["kept", "dropped", "failed"].map(|name| &figures[name]),
+        [2, 2, 2]
+    );
+    let listed = lab.ok("filterAttachments -g drop");
+    for part in [LARGE, "not JSON, at byte 0", "deeper than 128 levels"] {
+        assert!(listed.contains(part), "{listed}");
+    }
+    assert_eq!(
+        lab.json("filterList")[0]["filters"][0]["className"],
+        "(expression)"
+    );
+    assert_eq!(gets(&lab, "dead-letter", 2), [1, 5]);
+    lab.stored("%DLQ%dead-letter", 2);
+
+    assert_eq!(gets(&lab, "fail", 1), [1]);
+    WAIT.until("the cause", || {
+        let stopped = lab.line("topic consume T -g fail --idle 1");
+        assert_eq!(stopped.out, "");
+        stopped.err.contains("not JSON")
+    });
+    lab.ok("filter detach -g fail -t T");
+    assert!(gets(&lab, "fail", 2).contains(&3));
+    assert!(
+        lab.ok("filter attach -g drop -t T --where $.other")
+            .contains("on an error: drop")
+    );
+    assert_eq!(lab.json("filterVersions"), json!([]));
+}
+
+#[test]
+fn the_reading_commands_show_what_a_group_would_get() {
+    let lab = lab_with(&orders());
+    for command in ["topic consume T", "tail T --last 6 --max 2"] {
+        let run = lab.line(&format!("{command} --json --where {LARGE}"));
+        assert_eq!((run.status, offsets(&run.out)), (0, vec![1, 5]), "{run:?}");
+        assert!(run.err.contains("left out 2 messages"), "{run:?}");
+    }
+    let found = lab.line(&format!("findMessages T --where {LARGE}"));
+    assert!(
+        found.out.contains("2 found") && found.err.contains("not JSON"),
+        "{found:?}"
+    );
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, orders().join("\n")).unwrap();
+    let on_file = format!("filter test --where {LARGE} -f {}", file.path().display());
+    assert!(bare(&on_file).err.contains("add --bodies"));
+    for run in [
+        bare(&format!("{on_file} --bodies")),
+        lab.line(&format!("filter test --where {LARGE} -t T")),
+    ] {
+        assert!(run.out.contains("2 kept, 2 dropped, 2 failed"), "{run:?}");
+    }
+}
+
+#[test]
+fn mistakes_are_refused_by_the_tool_and_by_the_broker() {
+    let lab = lab_with(&orders());
+    for (line, reason) in [
+        ("filter attach -g G -t T --where $.a==1", "at byte 4"),
+        ("filter attach -g G -t T", "--where"),
+        ("filter attach f -g G -t T --where $.a", "no effect"),
+        (
+            "filter attach -g G -t T --where $.a --param a=1",
+            "no effect",
+        ),
+        ("filter test -t T --where $.a --param a=1", "no effect"),
+        ("filter test -t T --where $.a --bodies", "no effect"),
+        ("topic consume T -g G --where $.a", "would lose"),
+        ("topic consume T --sql $.a=1", "filter attach --where"),
+    ] {
+        let run = lab.line(line);
+        assert!(
+            run.status != 0 && run.err.contains(reason),
+            "{line}: {run:?}"
+        );
+    }
+    let mut with_version = FilterAttachment::of_expression("$.a", "G", "T");
+    with_version.version = 1;
+    runtime().block_on(async {
+        let client = Client::connect(lab.name_server()).await.unwrap();
+        for (attachment, reason) in [
+            (
+                FilterAttachment::of_expression("$.a >", "G", "T"),
+                "at byte 5",
+            ),
+            (with_version, "no version"),
+        ] {
+            let error = client.admin().attach_filter(&attachment).await.unwrap_err();
+            assert!(error.to_string().contains(reason), "{error}");
+        }
+    });
+    assert_eq!(lab.json("filterAttachments"), json!([]));
+}
+
+#[test]
+fn a_cluster_file_attaches_an_expression_and_the_export_shows_it() {
+    let lab = lab_with(&orders());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let apply = |text: &str, flags: &str| {
+        std::fs::write(&file, text).unwrap();
+        lab.line(&format!("apply -f {} {flags}", file.path().display()))
+    };
+    let with = |entry: &str| format!("groups: {{G: {{filters: {{T: {{{entry}}}}}}}}}");
+    for (entry, reason) in [
+        ("where: $.a >", "at byte 5"),
+        ("where: $.a, filter: f", "either filter or where"),
+        ("where: $.a, parameters: {a: b}", "either filter or where"),
+        ("onError: drop", "either filter or where"),
+        ("where: $.a", "may drop messages"),
+    ] {
+        let run = apply(&with(entry), "");
+        assert!(
+            run.status != 0 && run.err.contains(reason),
+            "{entry}: {run:?}"
+        );
+    }
+    for entry in ["where: $.a, onError: drop", &format!("where: {LARGE:?}")] {
+        let run = apply(&with(entry), "--allow-loss");
+        assert_eq!(run.status, 0, "{run:?}");
+    }
+    assert_eq!(
+        lab.json("export")["groups"]["G"]["filters"]["T"],
+        json!({ "where": LARGE, "onError": "drop" })
+    );
+    assert_eq!(apply(&lab.ok("export"), "").out, "0 changes made\n");
+    assert_eq!(gets(&lab, "G", 2), [1, 5]);
+}
