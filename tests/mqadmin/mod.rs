@@ -6,6 +6,7 @@ mod archive_files;
 mod archive_s3;
 mod attributes;
 mod backup;
+mod backup_damage;
 #[cfg(feature = "s3")]
 mod backup_s3;
 mod backup_users;

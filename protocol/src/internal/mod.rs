@@ -13,6 +13,9 @@ pub mod verdicts;
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.
 pub const PROBE_FIELD: &str = "probe";
 
+/// Marks a `READ_LOG` by which a backup says that the record at this offset is damaged. The broker then checks it.
+pub const DAMAGED_FIELD: &str = "damaged";
+
 /// In a receive that lets a new group begin at the end: where the queues ended when the consumer started. The offsets are in the
 /// order of the queue ids, with commas between them.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";

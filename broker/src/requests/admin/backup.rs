@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
+use minimq_protocol::internal::DAMAGED_FIELD;
 use minimq_protocol::{Command, CompressionType};
-use minimq_store::{LogRead, PhysicalOffset, backup};
+use minimq_store::{LogRead, PhysicalOffset, backup, internal};
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -70,7 +71,12 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
         .log()
         .read(PhysicalOffset(offset), length as usize, true)?
     {
-        LogRead::Found(bytes) => Ok(success(request).with_body(bytes)),
+        LogRead::Found(bytes) => {
+            if request.ext.get(DAMAGED_FIELD).is_some() {
+                internal::find_damage(&broker.store, offset..offset + length)?;
+            }
+            Ok(success(request).with_body(bytes))
+        }
         LogRead::WouldWait | LogRead::Absent => Err(Refusal::error(format!(
             "the log has no {length} bytes at offset {offset}. Retention may have deleted them just now: try again"
         ))),

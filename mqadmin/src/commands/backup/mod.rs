@@ -4,6 +4,7 @@ mod encryption;
 mod files;
 mod folder;
 mod manifest;
+mod records;
 mod restore;
 mod take;
 mod users;

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::files::Files;
 use super::folder::other_entry;
 use super::manifest::{self, Manifest, Part, Run};
+use super::records::{Position, RecordCheck, damage_json, damage_warning};
 use super::users::{self, STORE_FOLDER, Users};
 use super::{AT_ONCE, RestoreArgs, bar, passphrase};
 use crate::command::Outcome;
@@ -89,20 +90,31 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         None => None,
     };
     let mut end = last.end;
+    let mut check = RecordCheck::new(manifest.file_size, base.first..end, Position::AtRecord);
     if cx.dry_run {
         queue_lists(&place, (base, last)).await?;
-        read_parts(&place, &manifest, (base, last), |_, _| Ok(())).await?;
+        read_parts(&place, &manifest, (base, last), &mut check, |_, _| Ok(())).await?;
     } else {
         remove_unfinished(root);
-        let written =
-            write_store(&place, &manifest, (base, last), root, until, users.as_ref()).await;
+        let written = write_store(
+            &place,
+            &manifest,
+            (base, last),
+            &mut check,
+            root,
+            until,
+            users.as_ref(),
+        )
+        .await;
         end = written.inspect_err(|_| remove_unfinished(root))?;
     }
     let (time, broker) = (
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
     );
-    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some() });
+    let damaged = check.damaged();
+    let damaged = &damaged[..damaged.partition_point(|range| range.start < end)];
+    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some(), "damaged": damage_json(damaged) });
     let about_users = describe_users(&place, &manifest, users.as_ref()).await;
     let stale = users.filter(|users| users.time < time).map(|users| {
         format!(
@@ -120,6 +132,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         .line(format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."))
         .line("The first start reads the whole log.")
         .line(about_users)
+        .with_warnings(damage_warning(damaged))
         .with_warnings(stale))
 }
 
@@ -151,6 +164,7 @@ async fn write_store(
     place: &Files,
     manifest: &Manifest,
     (base, last): (Run, Run),
+    check: &mut RecordCheck,
     root: &Path,
     until: Option<i64>,
     users: Option<&Users>,
@@ -158,7 +172,7 @@ async fn write_store(
     let queue_lists = queue_lists(place, (base, last)).await?;
     let mut store =
         Restoring::begin(root, manifest.file_size, (base.first, last.end)).map_err(failed)?;
-    read_parts(place, manifest, (base, last), |from, bytes| {
+    read_parts(place, manifest, (base, last), check, |from, bytes| {
         store.write(from, bytes)
     })
     .await?;
@@ -179,6 +193,7 @@ async fn read_parts(
     place: &Files,
     manifest: &Manifest,
     (base, last): (Run, Run),
+    check: &mut RecordCheck,
     mut take: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), Failure> {
     let read = async |part: &Part| {
@@ -194,6 +209,7 @@ async fn read_parts(
     let bar = bar(last.end - base.first);
     while let Some((from, bytes)) = parts.next().await {
         let bytes = bytes?;
+        check.push(&bytes);
         take(from, &bytes).map_err(failed)?;
         bar.inc(bytes.len() as u64);
     }

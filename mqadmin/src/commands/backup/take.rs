@@ -8,13 +8,16 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use indicatif::ProgressBar;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
+use minimq_protocol::internal::DAMAGED_FIELD;
 use serde_json::json;
 
 use super::files::Files;
 use super::manifest::{self, Manifest, Part, Run};
+use super::records::{Position, RecordCheck, damage_json, damage_warning};
 use super::users::Users;
 use super::{AT_ONCE, BackupArgs, bar, passphrase};
 use crate::command::Outcome;
@@ -45,6 +48,14 @@ async fn ask(cx: &Context, addr: &str, request: Command) -> Result<Command, Fail
 
 fn is_listed(listing: &Listing, part: &Part) -> bool {
     listing.get(&part.name()) == Some(&part.length())
+}
+
+/// A range of the log that the place has now.
+struct Copied {
+    bytes: Bytes,
+    parts: Vec<Part>,
+    /// How many bytes the place did not have.
+    new: i64,
 }
 
 /// A run under way.
@@ -149,9 +160,10 @@ impl Copier<'_> {
         ranges
     }
 
-    /// Copies a range of the log. Returns its parts, and how many bytes the place did not have.
-    async fn copy(&self, range: Range<i64>) -> Result<(Vec<Part>, i64), Failure> {
-        let mut rest = self.read_log(range.clone()).await?;
+    /// Copies a range of the log.
+    async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
+        let bytes = self.read_log(range.clone()).await?;
+        let mut rest = bytes.clone();
         let (mut parts, mut new) = (Vec::new(), 0);
         let mut length = rest.len();
         while !rest.is_empty() {
@@ -176,37 +188,90 @@ impl Copier<'_> {
                 return Err(self.place.damaged(&name, "differs from the broker's log"));
             }
         }
-        Ok((parts, new))
+        Ok(Copied { bytes, parts, new })
     }
 
     /// Copies these ranges and adds their parts to `progress`. Returns how many bytes the place did not have.
     async fn copy_all(
         &self,
-        ranges: Vec<Range<i64>>,
+        ranges: &[Range<i64>],
+        runs: &[Run],
         progress: &mut Progress,
     ) -> Result<i64, Failure> {
         let bar = bar(ranges.iter().map(|range| range.end - range.start).sum());
-        let mut copies = stream::iter(ranges)
-            .map(|range| self.copy(range))
-            .buffered(AT_ONCE);
         let copied = async {
-            let (mut copied, mut unnoted) = (0, 0);
-            while let Some((parts, new)) = copies.try_next().await? {
-                bar.inc(parts.iter().map(Part::length).sum());
-                copied += new;
-                unnoted += parts.len();
-                progress.list.add(&parts);
-                if unnoted >= NOTED_AFTER.max(progress.list.parts.len() / 256) {
-                    let text = progress.list.text().into();
-                    self.place.put(manifest::PROGRESS, text).await?;
-                    (progress.is_noted, unnoted) = (true, 0);
-                }
+            let mut copied = 0;
+            for gap in ranges.chunk_by(|one, next| one.end == next.start) {
+                let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
+                let is_at_record =
+                    from % self.now.file_size == 0 || runs.iter().any(|run| run.end == from);
+                let position = if is_at_record {
+                    Position::AtRecord
+                } else {
+                    Position::Unknown
+                };
+                let check = RecordCheck::new(self.now.file_size, from..to, position);
+                copied += self.copy_gap(gap, check, progress, &bar).await?;
             }
             Ok(copied)
         };
         let copied = copied.await;
         bar.finish_and_clear();
         copied
+    }
+
+    /// The same for ranges that follow each other. A part counts only when all records that begin in it are checked.
+    async fn copy_gap(
+        &self,
+        ranges: &[Range<i64>],
+        mut check: RecordCheck,
+        progress: &mut Progress,
+        bar: &ProgressBar,
+    ) -> Result<i64, Failure> {
+        let mut copies = stream::iter(ranges.to_vec())
+            .map(|range| self.copy(range))
+            .buffered(AT_ONCE);
+        let (mut copied, mut unnoted) = (0, 0);
+        let mut unchecked = Vec::new();
+        while let Some(Copied { bytes, parts, new }) = copies.try_next().await? {
+            bar.inc(bytes.len() as u64);
+            copied += new;
+            let known = check.damaged().len();
+            check.push(&bytes);
+            self.require_given_up(&check.damaged()[known..]).await?;
+            unchecked.extend(parts);
+            let parts =
+                Vec::from_iter(unchecked.extract_if(.., |part| part.to <= check.checked_end()));
+            unnoted += parts.len();
+            progress.list.add(&parts);
+            if unnoted >= NOTED_AFTER.max(progress.list.parts.len() / 256) {
+                let text = progress.list.text().into();
+                self.place.put(manifest::PROGRESS, text).await?;
+                (progress.is_noted, unnoted) = (true, 0);
+            }
+        }
+        progress.damaged.extend_from_slice(check.damaged());
+        Ok(copied)
+    }
+
+    /// Refuses damage that the broker may still repair, since no later run would copy that part again.
+    async fn require_given_up(&self, damaged: &[Range<i64>]) -> Result<(), Failure> {
+        if damaged.is_empty() {
+            return Ok(());
+        }
+        let holes = self.cx.admin.damaged_records(self.addr).await?.records;
+        let is_new = |at: &i64| !holes.iter().any(|hole| (hole.from..hole.to).contains(at));
+        let Some(offset) = damaged.iter().map(|range| range.start).find(is_new) else {
+            return Ok(());
+        };
+        let request =
+            Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
+        ask(self.cx, self.addr, request.with_ext(DAMAGED_FIELD, "true")).await?;
+        Err(Failure::Refused(format!(
+            "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
+             else to give it up: run the command again in a few seconds, or back up another member of the set",
+            self.addr
+        )))
     }
 
     /// Refuses a manifest with a part whose file is lost, because a restore of this run would fail. Only a restore reads the parts.
@@ -251,6 +316,8 @@ struct Progress {
     list: Manifest,
     /// Whether the place has such a list.
     is_noted: bool,
+    /// What this run has copied although it is damaged.
+    damaged: Vec<Range<i64>>,
 }
 
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
@@ -296,6 +363,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let mut progress = Progress {
         list: copier.empty_manifest(),
         is_noted: noted.is_some(),
+        damaged: Vec::new(),
     };
     if let Some(noted) = noted {
         progress.list.add(&copier.resumed(&manifest, noted).await?);
@@ -309,7 +377,9 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         let new = missing.into_iter().filter(is_new);
         new.map(|range| range.end - range.start).sum()
     } else {
-        let copied = copier.copy_all(missing, &mut progress).await?;
+        let copied = copier
+            .copy_all(&missing, &manifest.runs, &mut progress)
+            .await?;
         manifest.add(&progress.list.parts);
         if let (Some(users), Some(passphrase)) = (&users, &passphrase) {
             users.save(&place, now.broker_name, passphrase).await?;
@@ -322,7 +392,15 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         }
         copied
     };
-    Ok(report(cx, &place, now, copied, missed, users.is_some()))
+    Ok(report(
+        cx,
+        &place,
+        now,
+        copied,
+        missed,
+        &progress.damaged,
+        users.is_some(),
+    ))
 }
 
 fn report(
@@ -331,11 +409,13 @@ fn report(
     now: &BeginBackupResponse<'_>,
     copied: i64,
     missed: i64,
+    damaged: &[Range<i64>],
     has_users: bool,
 ) -> Report {
     let (broker, size) = (now.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed, "users": has_users });
-    let report = Report::new(json).line(if cx.dry_run {
+    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed, "users": has_users, "damaged": damage_json(damaged) });
+    let report = Report::new(json).with_warnings(damage_warning(damaged));
+    let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {place}")
     } else {
         let time = text::time(now.time);
