@@ -7,7 +7,7 @@ use std::process::{Command as Process, Output};
 use minimq_protocol::body::ArchiveCheck;
 use minimq_protocol::code::request;
 use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::message::{Verdict, VerifyBody, check};
+use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_protocol::{Command, crc};
 use minimq_testkit::Program;
@@ -109,6 +109,8 @@ fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
     for (text, place) in [
         ("Middle", 120),
         ("Middle", 5),
+        // Only the seal covers its born time.
+        ("Middle", 47),
         ("Last", 120),
         ("Last", 5),
         ("TBW102", 120),
@@ -172,7 +174,7 @@ fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
         }
         broker.kill();
         // The body, the last letter of the topic and, if a message shows where the record ends, the length of the body.
-        let mut places: Vec<fn(usize) -> usize> = vec![|_| 120, |len| len - 3];
+        let mut places: Vec<fn(usize) -> usize> = vec![|_| 120, |len| len - SEAL_LEN - 3];
         if has_message_behind {
             places.push(|_| BODY_AT - 1);
         }
@@ -237,6 +239,10 @@ fn a_kind_of_change_of_a_later_release_is_skipped_by_no_start_and_no_repair() {
         record[body.start + 18] = 200;
         let sum = crc::body_crc(&record[body]).to_be_bytes();
         record[CRC_AT..CRC_AT + 4].copy_from_slice(&sum);
+        let (covered, seal) = record.split_last_chunk_mut::<SEAL_LEN>().unwrap();
+        let digits = &mut seal[9..19];
+        digits.copy_from_slice(format!("{:010}", crc::body_crc(covered)).as_bytes());
+        digits.reverse();
     });
     let named = format!(
         "the journal record at offset {at} has a kind of change that only a later release knows"

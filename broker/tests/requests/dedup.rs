@@ -630,3 +630,13 @@ async fn a_received_message_can_be_postponed_again_and_again() {
     }
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_seal_of_a_forwarded_message_makes_no_difference() {
+    let broker = start(&Time::new(), &[]).await;
+    let forwarded = |seal| send_request("T", &[("__CRC32#", seal), ("UNIQ_KEY", "A")], "body");
+    let first = is_new(&broker, &forwarded("1111111110")).await;
+    repeats(&broker, &forwarded("2222222220"), &first).await;
+    repeats(&broker, &keyed("A", "body"), &first).await;
+    broker.stop().await;
+}
