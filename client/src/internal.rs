@@ -3,3 +3,4 @@
 pub use minimq_remoting::internal::{CatalogClient, Draft};
 
 pub use crate::admin::catalog::catalog_client;
+pub use crate::admin::deployed::until_compiled;

@@ -91,6 +91,14 @@ impl ActiveFilter {
         }
     }
 
+    /// The same filter with an instance, statistics and pauses of its own.
+    pub(crate) fn for_trial(&self) -> Self {
+        Self {
+            deployment: self.deployment.clone(),
+            ..Self::new(self.key.clone(), self.class_name.clone(), self.code.clone())
+        }
+    }
+
     /// SHA-256 of the upload.
     pub(crate) fn hash(&self) -> FilterHash {
         self.code.hash()

@@ -2,6 +2,7 @@
 //! connection that this server has made to its broker. The broker loads a filter again whenever this server does not know it.
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use minimq_filter_engine::{Deployment, Failure, InstanceError};
 use minimq_protocol::Command;
@@ -9,7 +10,7 @@ use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
 use minimq_protocol::internal::sql::WhereExpression;
-use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT};
+use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL};
 use minimq_remoting::{Answers, ServerRequests};
 
 use crate::active_filter::{ActiveFilter, Key};
@@ -20,6 +21,9 @@ use crate::state::State;
 use crate::upload::hash_of;
 
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
+
+/// A broker waits 12 s for the answer, and then takes this server for broken.
+const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
 
 /// Receives the requests of the broker.
 #[derive(Default)]
@@ -73,7 +77,12 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
                 .compiler
                 .compile(hash, command.body.clone())
                 .map_err(text)?;
-            let compiled = flight.land().await.map_err(text)?;
+            let wait =
+                Duration::from_millis(state.config.filter_compile_wait).min(MAX_COMPILE_WAIT);
+            let Ok(compiled) = tokio::time::timeout(wait, flight.land()).await else {
+                return Ok(still_compiling(command));
+            };
+            let compiled = compiled.map_err(text)?;
             Code::Module(compiled)
         }
     };
@@ -104,11 +113,19 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
     Ok(Command::response_to(command, response::SUCCESS))
 }
 
+fn still_compiling(command: &Command) -> Command {
+    Command::response_to(command, STILL_COMPILING)
+        .with_remark("the filter server is still compiling the module; try again".to_owned())
+}
+
 async fn judge(state: &State, command: &Command) -> Result<Command, String> {
     let header: JudgeMessagesRequest = command.header().map_err(text)?;
-    let Some(filter) = state.deployed.judge_with(header.id) else {
+    let Some(mut filter) = state.deployed.judge_with(header.id) else {
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
+    if command.ext.contains(TRIAL) {
+        filter = Arc::new(filter.for_trial());
+    }
     if let Some(why) = filter.why_paused() {
         return Err(why);
     }

@@ -12,11 +12,13 @@ use minimq_protocol::sys_flag::message::is_compressed;
 const MAX_QUICK_RECORD: usize = 16 << 10;
 
 /// The compiled form of a filter.
+#[derive(Clone)]
 pub(crate) enum Code {
     Module(Arc<Filter>),
     Expression(Expression),
 }
 
+#[derive(Clone)]
 pub(crate) struct Expression {
     pub(crate) compiled: WhereExpression,
     /// Largest body after decompression.

@@ -56,6 +56,7 @@ async fn versions_attachments_failures_and_log_lines_are_shown() {
     ] {
         assert!(list.contains(text), "{text}: {list}");
     }
+    assert!(console.page("/group?name=picky").await.contains("fourth@1"));
     let one = console.page(ONE).await;
     assert!(
         one.contains("broker-a: WARN") && one.contains("&lt;script") && !one.contains("<script"),

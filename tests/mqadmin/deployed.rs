@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::filters::{TALKATIVE, modulo};
 use super::service::dead_letters;
-use super::support::{Lab, WAIT, runtime};
+use super::support::{Lab, WAIT, finish, runtime};
 use crate::broker_process::Wire;
 
 /// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a negative one it
@@ -60,6 +60,21 @@ impl Scene {
             runtime,
             folder,
         }
+    }
+
+    /// With one broker, whose filter server has these keys.
+    fn with_filter_server<const N: usize>(
+        builder: minimq::ClusterBuilder,
+        keys: [&str; N],
+    ) -> (Self, minimq_testkit::Program) {
+        let scene = Self::start(builder.filter_servers(0));
+        let keys = minimq_testkit::Keys::filter_server(scene.lab.broker(0)).with(keys);
+        let server =
+            minimq_testkit::Program::start(keys.command(env!("CARGO_BIN_EXE_mqfiltersrv")));
+        WAIT.until("the filter server", || {
+            scene.lab.line("filterList").out.contains("broker-a")
+        });
+        (scene, server)
     }
 
     fn file(&self, module: &str) -> String {
@@ -541,6 +556,8 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     for version in 1..=3 {
         assert_eq!(deploy(padded(8 << 20)).unwrap().version, version);
     }
+    scene.lab.ok("filterAttach big@1 -g G -t T --param by=2");
+    scene.lab.ok("filterAttach big@2 -g H -t T --param by=2");
     assert!(
         deploy(padded(8 << 20))
             .unwrap_err()
@@ -736,6 +753,7 @@ fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
     for shown in [
         scene.pull(lab.broker(0), ("G", "T"), 1).1.unwrap(),
         dead_letters(lab, "D", 1)[0]["error"].to_string(),
+        lab.ok("deadLetterList -g D"),
         lab.ok("filterAttachments -g G"),
         lab.json("filterList").to_string(),
     ] {
@@ -762,4 +780,180 @@ fn a_missing_filter_is_a_problem_only_for_a_broker_that_has_its_topic() {
     lab.ok("cluster wait --brokers 2 --seconds 20");
     lab.line("updateTopic -b broker-b -t OnlyAtA");
     assert!(scene.diagnosis().contains("lacks the filter f@1"));
+}
+
+/// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives it its size.
+fn bulky(bytes: usize) -> Vec<u8> {
+    let mut module = b"\0asm\x01\0\0\0\x01\x05\x01\x60\0\x01\x7f\x03\x02\x01\0\x05\x03\x01\0\x01\
+        \x07\x29\x03\x06memory\x02\0\x06filter\0\0\x13minimq_filter_abi_1\0\0\x0a\x06\x01\x04\0\x41\x01\x0b\0".to_vec();
+    module.extend([0, 7, 14].map(|shift| (bytes >> shift) as u8 | 0x80));
+    module.push((bytes >> 21) as u8);
+    module.resize(module.len() + bytes, 0);
+    module
+}
+
+#[test]
+fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
+    for builder in [Cluster::builder(), Cluster::builder().catalog()] {
+        let (scene, _server) = Scene::with_filter_server(builder, ["maxFilterModuleSize=8388608"]);
+        let lab = &scene.lab;
+        let file = scene.folder.path().join("bulky.wasm");
+        std::fs::write(&file, bulky(7 << 20)).unwrap();
+        let deploy = |name| lab.line(&format!("filterDeploy {name} {}", file.display()));
+        for _ in 1..=3 {
+            scene.deploy("small", DIVISIBLE);
+        }
+        for _ in 1..=4 {
+            let run = deploy("big");
+            assert!(run.out.ends_with("is deployed at broker-a\n"), "{run:?}");
+        }
+        assert_eq!(lab.line("filterAttach big@1 -g G -t T").status, 0);
+        for (name, displaced) in [("big", "big@2"), ("other", "big@3")] {
+            let run = deploy(name);
+            assert!(
+                run.out.ends_with(&format!("to make room: {displaced}\n")),
+                "{run:?}"
+            );
+        }
+        let before = lab.json("filterVersions");
+        assert!(deploy("third").err.contains("32 MiB"));
+        assert_eq!(lab.json("filterVersions"), before);
+    }
+}
+
+#[test]
+fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
+    let (scene, _server) = Scene::with_filter_server(Cluster::builder(), ["filterCompileWait=1"]);
+    scene.send(A, 0..4);
+    scene.deploy("f", DIVISIBLE);
+    scene.lab.ok("filterAttach f -g G -t T --param by=2");
+    assert_eq!(scene.gets(0, "G", 4), [0, 2]);
+    let trapping =
+        scene.file(&modulo(2, 0).replace("(memory", "(func $s unreachable) (start $s) (memory"));
+    let refusal = scene.lab.fails(&format!("filterDeploy f {trapping}"), 3);
+    assert!(refusal.contains("does not start"), "{refusal}");
+}
+
+#[test]
+fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
+    let scene = Scene::start(Cluster::builder());
+    let lab = &scene.lab;
+    scene.send(A, [1]);
+    scene.deploy("f", DIVISIBLE);
+    lab.ok("filterAttach f -g G -t T --param by=2 --on-error drop");
+    scene.send(A, [3, -1, 2]);
+    let consumer = scene
+        .client
+        .push_consumer("G")
+        .subscribe("T", "*")
+        .start_from(StartFrom::Beginning);
+    let consumer = scene.runtime.block_on(consumer.run(|_| async {})).unwrap();
+    let track = |offset: i64| {
+        lab.json(&format!(
+            "queryMsgByOffset -t T -b broker-a -i 0 -o {offset}"
+        ))["tracks"][0]
+            .take()
+    };
+    let check = |offset, state: &str, why: &str| {
+        let track = track(offset);
+        assert!(
+            track["state"] == state && track["error"].to_string().contains(why),
+            "{track}"
+        );
+    };
+    WAIT.until("the commit", || track(3)["state"] == "CONSUMED");
+    let counts = || {
+        (
+            lab.json("filterAttachments"),
+            lab.json("filterList")[0]["filters"][0]["received"]
+                .as_i64()
+                .unwrap(),
+        )
+    };
+    let before = counts();
+    check(0, "UNKNOWN", "drops the message. It was attached after");
+    check(1, "CONSUMED_BUT_FILTERED", "f@1 drops the message");
+    check(
+        2,
+        "CONSUMED_BUT_FILTERED",
+        "policy is drop: the filter trapped",
+    );
+    check(3, "CONSUMED", "f@1 keeps the message");
+    assert_eq!(counts(), before);
+    assert!(lab.ok("group describe G").contains("f@1"));
+
+    scene.runtime.block_on(consumer.shutdown());
+    WAIT.until("the member has left", || track(1)["state"] == "NOT_ONLINE");
+    check(1, "NOT_ONLINE", "f@1 drops the message");
+    lab.ok("filterAttach -g G -t T --where SequenceId>2");
+    check(1, "NOT_ONLINE", "where SequenceId>2 keeps the message");
+    check(3, "NOT_ONLINE", "where SequenceId>2 drops the message");
+    assert!(lab.ok("group describe G").contains("SequenceId>2"));
+}
+
+#[test]
+#[ignore = "needs Go 1.24; the continuous integration runs it"]
+fn a_new_go_project_is_tested_built_and_deployed() {
+    // On a busy virtual machine, pauses of the host count as the filter's time.
+    let keys = ["filterMessageTimeout=1000", "filterStartTimeout=1000"];
+    let (scene, _server) = Scene::with_filter_server(Cluster::builder(), keys);
+    let lab = &scene.lab;
+    let project = scene.folder.path().join("orders");
+    let made = lab.ok(&format!("filterNew {} --template go", project.display()));
+    // `filterTest` would compile the module a second time.
+    let mut script = Vec::from_iter(
+        made.lines()
+            .filter(|line| line.starts_with("  ") && !line.contains("mqadmin")),
+    );
+    script.extend([
+        "gofmt -d . | diff /dev/null -",
+        "GOOS=wasip1 GOARCH=wasm go vet",
+    ]);
+    let built = finish(std::process::Command::new("bash").args([
+        "-euo",
+        "pipefail",
+        "-c",
+        &script.join("\n"),
+    ]));
+    assert!(built.status == 0 && built.out.contains("PASS"), "{built:?}");
+    let deployed = lab.line(&format!(
+        "filterDeploy orders {}/orders.wasm",
+        project.display()
+    ));
+    assert!(
+        deployed.status == 0 && deployed.err.starts_with("compiling orders"),
+        "{deployed:?}"
+    );
+    let attached = lab.line("filterAttach orders -g G -t T --param least=50 --on-error drop");
+    assert!(
+        attached.status == 0 && !attached.err.contains("still compiling"),
+        "{attached:?}"
+    );
+
+    // The padding makes Go collect garbage several times.
+    let order = |price| {
+        json!({ "region": "EU", "price": price, "padding": "x".repeat(300_000) }).to_string()
+    };
+    scene.runtime.block_on(async {
+        let producer = scene.client.producer("P").build().await.unwrap();
+        for (number, body) in (0..52)
+            .map(order)
+            .chain(["<order/>".to_owned()])
+            .enumerate()
+        {
+            producer
+                .send(Message::new("T", body).property("SequenceId", number.to_string()))
+                .await
+                .unwrap();
+        }
+    });
+    assert_eq!(scene.gets(0, "G", 53), [50, 51]);
+    let attached = &lab.json("filterAttachments -g G")[0];
+    assert!(
+        attached["failed"] == 1
+            && attached["failures"]
+                .to_string()
+                .contains("the body is no order"),
+        "{attached}"
+    );
 }

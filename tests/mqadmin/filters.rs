@@ -298,6 +298,15 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
         ));
         assert_eq!(tried["kept"], 2, "{template}");
     }
+    for template in ["rust", "c", "assemblyscript"] {
+        for (prefix, kept) in [("{\"region", 1), ("{\"price", 0)] {
+            let tried = lab.json(&format!(
+                "filterTest {template}-one -f {} --param prefix={prefix}",
+                samples.display()
+            ));
+            assert_eq!(tried["kept"], kept, "{template} reads the body");
+        }
+    }
     let wrong = folder.path().join("wrong.jsonl");
     std::fs::write(&wrong, r#"{"body": "<order/>"}"#).unwrap();
     let run = lab.line(&format!("filterTest json-one -f {}", wrong.display()));

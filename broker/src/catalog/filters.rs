@@ -111,7 +111,7 @@ impl Catalog {
         module: &Bytes,
         sender: &dyn Sender,
     ) -> Result<PendingChange, Refusal> {
-        self.change(|catalog, _| Filters::is_among(version, &versions_in(catalog)))
+        self.change(|catalog, _| self.filters.displaced_by(version, &versions_in(catalog)))
             .await?;
         if self.lacks_module(version) {
             let module = module.clone();
@@ -128,7 +128,12 @@ impl Catalog {
         stored?.wait(&self.log).await?;
         let changed = self.change_journalled(|catalog, edits| {
             sender.check_again()?;
-            if !Filters::is_among(version, &versions_in(catalog))? {
+            if let Some(displaced) = self.filters.displaced_by(version, &versions_in(catalog))? {
+                for old in displaced {
+                    edits.remove(Kind::Filter, &FilterEntry::name(&old.name, old.version));
+                    // Another set may attach it meanwhile.
+                    edits.needs_same_revision = true;
+                }
                 edits.set(
                     &FilterEntry::name(&version.name, version.version),
                     &FilterEntry::of(version),

@@ -4,12 +4,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_common::acl::internal::{Level, Rights};
-use minimq_protocol::Command;
 use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
+use minimq_protocol::{Command, MessageView};
 
 use crate::base::{Peer, Refusal};
+use crate::consume::filters::Filters;
 use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
@@ -73,7 +75,37 @@ fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
 }
 
 /// Code 31034.
-pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) {
+    if command.ext.contains(TRIAL) {
+        cx.await_peer(Peer::FilterServers, command, |broker, request| {
+            Box::pin(try_out(&broker.filters, request))
+        });
+    } else {
+        cx.slow_as(command, list);
+    }
+}
+
+/// The group and the topic of a query. Access control has checked that the caller may read their messages.
+fn named_attachment(request: &Command) -> Option<(&str, &str)> {
+    request
+        .ext
+        .get("consumerGroup")
+        .zip(request.ext.get("topic"))
+}
+
+async fn try_out(filters: &Filters, request: &Command) -> Handled {
+    let (group, topic) = named_attachment(request)
+        .ok_or_else(|| Refusal::error("a trial needs consumerGroup and topic"))?;
+    let message = MessageView::parse(request.body.clone())
+        .map_err(|error| Refusal::error(format!("a trial needs a record as its body: {error}")))?;
+    let evaluation = filters.try_out(group, topic, message).await?;
+    Ok(match evaluation.verdicts.first() {
+        Some(is_kept) => success(request).with_ext(KEPT, &is_kept.to_string()),
+        None => success(request).with_ext(FAILURE, &evaluation.failure.unwrap_or_default()),
+    })
+}
+
+fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut all = broker.deployed.to_body();
     // Tools number a new version by this list.
     all.versions.extend(broker.catalog.missing_modules());
@@ -85,10 +117,7 @@ pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> 
         answer.ext.push(HIDDEN_ATTACHMENTS, &hidden.to_string());
     }
     // Notes may quote messages, so they are only for those who may read these. They would also outgrow a frame.
-    let wanted = request
-        .ext
-        .get("consumerGroup")
-        .zip(request.ext.get("topic"));
+    let wanted = named_attachment(request);
     for one in &mut body.attached {
         if wanted != Some((&one.attachment.group, &one.attachment.topic)) {
             one.failures = Vec::new();

@@ -335,7 +335,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         | request::DELETE_FILTER
         | request::ATTACH_FILTER
         | request::DETACH_FILTER => filters::change(cx, command),
-        request::GET_DEPLOYED_FILTERS => cx.slow_as(command, filters::list),
+        request::GET_DEPLOYED_FILTERS => filters::query(cx, command),
         request::GET_FILTER_MODULE => cx.slow_as(command, filters::module),
         code => cx.reply(command.id(), Err(access::not_supported(code))),
     }

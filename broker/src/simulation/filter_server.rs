@@ -9,7 +9,7 @@ use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::message::MessageView;
 
 use crate::base::Refusal;
-use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner};
+use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, Purpose};
 use crate::state::Attached;
 
 use super::Shared;
@@ -65,7 +65,7 @@ impl FilterRunner for SimulatedFilterServer {
         &'a self,
         _: &'a Attached,
         messages: &'a [MessageView],
-        _: usize,
+        _: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         let module = self.0.get().scenario.filter;
         let count = messages

@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 pub enum TrackState {
     /// The group's offset is behind the message.
     Consumed,
-    /// The group's offset is behind the message, but its tag or SQL expression does not match.
+    /// The group's offset is behind the message, but its tag, its SQL expression or its attached filter does not match.
     ConsumedButFiltered,
     /// The group pulls messages itself, so this is not known.
     Pull,
@@ -44,7 +44,7 @@ pub struct MessageTrack {
     pub group: String,
     /// What became of it.
     pub state: TrackState,
-    /// Why that is not known.
+    /// Why that is not known, and what the group's attached filter says of the message.
     pub error: Option<String>,
 }
 
@@ -166,13 +166,26 @@ impl Admin {
 
     /// Whether this group has consumed the message.
     pub async fn message_track(&self, message: &Delivery, group: &str) -> MessageTrack {
-        let (state, error) = match self.track(message, group).await {
+        let (mut state, mut error) = match self.track(message, group).await {
             Ok(found) => found,
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {
                 (TrackState::NotOnline, None)
             }
             Err(error) => (TrackState::Unknown, Some(error.to_string())),
         };
+        if state != TrackState::ConsumedButFiltered
+            && let Some(verdict) = self.verdict(message, group).await
+        {
+            state = match (state, verdict.is_delivered) {
+                (TrackState::Consumed, Some(false)) => TrackState::ConsumedButFiltered,
+                (TrackState::Consumed, None) => TrackState::Unknown,
+                _ => state,
+            };
+            error = Some(match error {
+                Some(error) => format!("{error}; {}", verdict.explanation),
+                None => verdict.explanation,
+            });
+        }
         MessageTrack {
             group: group.to_owned(),
             state,

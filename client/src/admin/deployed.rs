@@ -1,15 +1,23 @@
 //! Filters that are deployed by name (31030 to 31035). Each master keeps them for itself and its slaves, so a change goes to all
 //! masters: also to those without the topic, which may get it or a retry later.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::{AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+use minimq_protocol::internal::verdicts::STILL_COMPILING;
+use tokio::time::Instant;
 
 use super::{Admin, body};
 use crate::error::{Error, Result};
+
+/// How long a change waits for filter servers that say that they are compiling.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(600);
+const COMPILE_POLL: Duration = Duration::from_millis(200);
 
 /// The deployed filters of one master.
 #[derive(Debug, Clone)]
@@ -122,6 +130,29 @@ fn about(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
+pub(super) fn about_attachment(group: &str, topic: &str) -> Command {
+    Command::request(request::GET_DEPLOYED_FILTERS)
+        .with_ext("consumerGroup", group)
+        .with_ext("topic", topic)
+}
+
+/// Repeats a call while the broker answers that its filter servers are compiling the module.
+pub async fn until_compiled<F: Future<Output = Result<Command>>>(
+    call: impl Fn() -> F,
+) -> Result<Command> {
+    let deadline = Instant::now() + COMPILE_TIMEOUT;
+    loop {
+        let answer = call().await;
+        let code = answer
+            .as_ref()
+            .map_or_else(Error::code, |answer| Some(answer.code));
+        if code != Some(STILL_COMPILING) || Instant::now() >= deadline {
+            return answer;
+        }
+        tokio::time::sleep(COMPILE_POLL).await;
+    }
+}
+
 impl Admin {
     /// The versions and attachments of all masters, without failures and log lines. An error if none answers.
     pub async fn deployed_filters(&self) -> Result<ClusterFilters> {
@@ -165,9 +196,7 @@ impl Admin {
         group: &str,
         topic: &str,
     ) -> Result<Option<AttachedFilter>> {
-        let request = Command::request(request::GET_DEPLOYED_FILTERS)
-            .with_ext("consumerGroup", group)
-            .with_ext("topic", topic);
+        let request = about_attachment(group, topic);
         let all = body(
             addr,
             &self.call(addr, request).await?,
@@ -206,7 +235,8 @@ impl Admin {
         Ok(self.call_long(&broker.addr, request).await?.body)
     }
 
-    /// Stores a module as the next version of a filter. A broker that has a filter server lets it check the module.
+    /// Stores a module as the next version of a filter. A broker that has a filter server lets it compile the module, for
+    /// which this waits up to ten minutes. A broker without room deletes old versions that are not in use.
     pub async fn deploy_filter(
         &self,
         name: &str,
@@ -331,7 +361,7 @@ impl Admin {
             let requests = requests(broker);
             changes.push(async {
                 for request in requests {
-                    self.call_long(&broker.addr, request).await?;
+                    until_compiled(|| self.call_long(&broker.addr, request.clone())).await?;
                 }
                 Ok(())
             });

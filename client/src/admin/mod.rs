@@ -10,7 +10,7 @@ mod cluster;
 mod config;
 mod connections;
 mod consumption;
-mod deployed;
+pub(crate) mod deployed;
 mod dry_run;
 mod filters;
 mod groups;
@@ -29,6 +29,7 @@ mod timers;
 mod topics;
 mod traces;
 mod users;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ pub const MARKER: &str = "minimq_filter_abi_1";
 /// error of the filter.
 pub const FILTER: &str = "filter";
 /// Exports of type `() -> ()` that initialise the runtime of the module's language. `_initialize` is the one of a
-/// WASI reactor, as TinyGo, Emscripten and C++ make it. `__wasm_call_ctors` is made by the linker, and `_initialize`
+/// WASI reactor, as Go, Emscripten and C++ make it. `__wasm_call_ctors` is made by the linker, and `_initialize`
 /// calls it. Only the first one that exists is called, before any other export.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
 /// An optional export that is called once for each instance: `() -> i32`. After a negative value the instance is not
@@ -42,6 +42,9 @@ const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter_f64", 3, true),
 ];
 
+/// Levels of `log`.
+pub(crate) const WARN: i32 = 1;
+pub(crate) const INFO: i32 = 2;
 /// The level of `log` for the text of a panic. If the filter then traps, the text is the reason.
 pub(crate) const LAST_WORDS: i32 = -1;
 /// The level of `log` for the text of an error. It is not logged. If the same call of `filter` or `init` returns a
@@ -78,7 +81,10 @@ pub(crate) fn imports() -> String {
         Vec::from_iter(functions.iter().map(|(name, ..)| format!("{HOST}.{name}"))).join(", ")
     };
     let (usual, parameters) = (list(&FUNCTIONS), list(&PARAMETER_FUNCTIONS));
-    format!("{usual} and {}.{}, and also {parameters}", ABORT.0, ABORT.1)
+    format!(
+        "{usual} and {}.{}, and also {parameters} and the functions of WASI preview 1",
+        ABORT.0, ABORT.1
+    )
 }
 
 /// The property or text does not exist.

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use wasmtime::{Config, Linker, Module};
 
-use crate::abi;
 use crate::budget::Budget;
 use crate::compile_error::CompileError;
 use crate::config::EngineConfig;
@@ -14,8 +13,8 @@ use crate::context::{Failure, FilterContext, InstanceError};
 use crate::filter::{Filter, FilterHash, Shared};
 use crate::host::{self, LogLimit};
 use crate::instance::Instance;
-use crate::module::{self};
 use crate::ticker::Ticker;
+use crate::{abi, data_segments, module, wasi};
 
 /// Compiles filters and finds them again. Cheap to clone; all clones share their filters and limits.
 #[derive(Clone)]
@@ -56,6 +55,7 @@ impl Engine {
         let wasm = wasmtime::Engine::new(&settings).map_err(|e| failed(&e))?;
         let mut linker = Linker::new(&wasm);
         host::link(&mut linker).map_err(|e| failed(&e))?;
+        wasi::link(&mut linker).map_err(|e| failed(&e))?;
         let clock = wasm.clone();
         let ticker = Ticker::start(move || clock.increment_epoch()).map_err(|e| failed(&e))?;
         let budget = Budget::new(config.max_instances, config.max_total_memory);
@@ -93,7 +93,7 @@ impl Engine {
 
     /// Checks and compiles an upload, and creates an instance as a test. The upload is in binary form, in text form,
     /// or base64 of the binary form. The same bytes are compiled only once as long as the filter is in use. This
-    /// takes milliseconds, so do not call it on a network thread.
+    /// can take seconds, so do not call it on a network thread.
     pub fn compile(&self, upload: &[u8]) -> Result<Arc<Filter>, CompileError> {
         let hash = FilterHash::of(upload);
         if let Some(filter) = self.find(&hash) {
@@ -102,7 +102,9 @@ impl Engine {
         let binary = module::binary(upload, &self.shared.config)?;
         module::validate(&binary, &self.shared.config)?;
         let compiler = |error: wasmtime::Error| CompileError::Compiler(format!("{error:#}"));
-        let module = Module::from_binary(&self.shared.wasm, &binary).map_err(compiler)?;
+        let joined = data_segments::joined(&binary);
+        let module = Module::from_binary(&self.shared.wasm, joined.as_deref().unwrap_or(&binary))
+            .map_err(compiler)?;
         let prepared = self
             .shared
             .linker

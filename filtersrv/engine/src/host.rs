@@ -21,6 +21,7 @@ use crate::config::EngineConfig;
 use crate::context::{Failure, FilterContext};
 use crate::deployment::Deployment;
 use crate::explained::plain_line;
+use crate::printed::{Printed, Stream};
 use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
@@ -65,6 +66,7 @@ pub(crate) struct Host {
     pub(crate) last_words: Option<String>,
     /// The text of the error that the current call returns.
     pub(crate) error_text: Option<String>,
+    printed: Printed,
     properties: PropertyIndex,
     /// The decompressed body, after the filter has first asked for it.
     plain: Option<Option<Bytes>>,
@@ -90,6 +92,7 @@ impl Host {
             time_grows: false,
             last_words: None,
             error_text: None,
+            printed: Printed::default(),
             properties: PropertyIndex::default(),
             plain: None,
             memory: None,
@@ -123,7 +126,26 @@ impl Host {
         }
     }
 
+    /// Logs each line that these bytes complete.
+    pub(crate) fn print(&mut self, stream: Stream, bytes: &[u8]) {
+        for (index, piece) in bytes.split(|byte| *byte == b'\n').enumerate() {
+            if index > 0 {
+                self.end_line(stream);
+            }
+            self.printed.append(stream, piece);
+        }
+    }
+
+    fn end_line(&mut self, stream: Stream) {
+        if let Some(line) = self.printed.take_line(stream) {
+            log(self, stream.level_of(&line), &line);
+        }
+    }
+
+    /// After the start, and after each message.
     pub(crate) fn end(&mut self) {
+        self.end_line(Stream::Output);
+        self.end_line(Stream::Error);
         self.message = None;
         self.properties.forget();
         self.plain = None;
@@ -243,12 +265,12 @@ impl ResourceLimiter for Limits {
 }
 
 /// `length` bytes of the guest's memory, starting at `at`.
-fn slice(memory: &[u8], at: i32, length: i32) -> Option<&[u8]> {
+pub(crate) fn slice(memory: &[u8], at: i32, length: i32) -> Option<&[u8]> {
     let (at, length) = (at as u32 as usize, usize::try_from(length).ok()?);
     memory.get(at..at.checked_add(length)?)
 }
 
-fn slice_mut(memory: &mut [u8], at: i32, length: i32) -> Option<&mut [u8]> {
+pub(crate) fn slice_mut(memory: &mut [u8], at: i32, length: i32) -> Option<&mut [u8]> {
     let (at, length) = (at as u32 as usize, usize::try_from(length).ok()?);
     memory.get_mut(at..at.checked_add(length)?)
 }
@@ -275,10 +297,10 @@ fn give_number(memory: &mut [u8], out: i32, value: [u8; 8]) -> i32 {
     }
 }
 
-type Guest<'c> = Caller<'c, Host>;
+pub(crate) type Guest<'c> = Caller<'c, Host>;
 
 /// Borrows the guest's memory and the host's data at the same time.
-fn split<'c>(caller: &'c mut Guest<'_>) -> Option<(&'c mut [u8], &'c mut Host)> {
+pub(crate) fn split<'c>(caller: &'c mut Guest<'_>) -> Option<(&'c mut [u8], &'c mut Host)> {
     let memory = caller.data().memory?;
     Some(memory.data_and_store_mut(caller))
 }
@@ -399,10 +421,7 @@ fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) ->
     copied as i32
 }
 
-fn log(memory: &[u8], host: &mut Host, level: i32, at: i32, length: i32) {
-    let Some(bytes) = slice(memory, at, length) else {
-        return;
-    };
+fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::ERROR_TEXT {
         host.error_text = (!bytes.is_empty()).then(|| plain_line(bytes));
         return;
@@ -535,8 +554,10 @@ pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
         host,
         "log",
         |mut c: Guest<'_>, level: i32, at: i32, length: i32| {
-            if let Some((memory, host)) = split(&mut c) {
-                log(memory, host, level, at, length);
+            if let Some((memory, host)) = split(&mut c)
+                && let Some(bytes) = slice(memory, at, length)
+            {
+                log(host, level, bytes);
             }
         },
     )?;

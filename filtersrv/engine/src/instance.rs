@@ -51,6 +51,7 @@ impl Instance {
         store.set_epoch_deadline(ticks);
         let _running = engine.ticker.run();
         let filter = initialise(origin, &mut store);
+        store.data_mut().end();
         let filter = filter.map_err(|error| {
             let host = store.data_mut();
             let failure = failure(&error, host);

@@ -5,13 +5,30 @@ use std::sync::Arc;
 
 use minimq_protocol::message::MessageView;
 
-use crate::abi;
+use crate::compile_error::CompileError;
+use crate::config::EngineConfig;
 use crate::context::{Failure, FilterContext, InstanceError};
 use crate::deployment::Deployment;
 pub use crate::explained::Explained;
 use crate::filter::Filter;
 use crate::instance::{Batch, Instance};
 pub use crate::observer::{LogLine, Observer};
+use crate::{abi, module};
+
+/// Checks an upload without compiling it, and without the limits that a server may raise.
+pub fn check(upload: &[u8]) -> Result<(), CompileError> {
+    const UNLIMITED: usize = u32::MAX as usize;
+    let config = EngineConfig {
+        max_module_size: UNLIMITED,
+        max_functions: UNLIMITED,
+        max_function_size: UNLIMITED,
+        max_memory: UNLIMITED,
+        max_table_elements: UNLIMITED,
+        ..EngineConfig::default()
+    };
+    let binary = module::binary(upload, &config)?;
+    module::validate(&binary, &config)
+}
 
 /// Whether the filter imports a function whose result may depend on a message's body.
 pub fn reads_bodies(filter: &Filter) -> bool {

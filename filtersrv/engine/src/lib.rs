@@ -13,6 +13,7 @@ mod compat;
 mod compile_error;
 mod config;
 mod context;
+mod data_segments;
 mod deployment;
 mod effort;
 mod engine;
@@ -24,9 +25,11 @@ mod instance;
 pub mod internal;
 mod module;
 mod observer;
+mod printed;
 mod property_index;
 mod ticker;
 mod time_limit;
+mod wasi;
 
 pub use compile_error::CompileError;
 #[doc(hidden)]

@@ -10,12 +10,11 @@ use wasmparser::{
     WasmFeatures,
 };
 
-use crate::abi;
 use crate::compile_error::{CompileError, invalid, within};
 use crate::config::EngineConfig;
-use crate::effort;
+use crate::{abi, effort, wasi};
 
-/// The features of WebAssembly that rustc, clang and asc use.
+/// The features of WebAssembly that rustc, Go, clang and asc use.
 fn accepted() -> WasmFeatures {
     WasmFeatures::MUTABLE_GLOBAL
         | WasmFeatures::SATURATING_FLOAT_TO_INT
@@ -197,6 +196,7 @@ fn count(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
 fn check_interface(module: &[u8]) -> Result<(), CompileError> {
     let mut types: Vec<Option<FuncType>> = Vec::new();
     let mut functions: Vec<u32> = Vec::new();
+    let mut imports_wasi = false;
     let mut exports: Vec<(String, ExternalKind, u32)> = Vec::new();
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {
@@ -215,6 +215,7 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
                     let import = import.map_err(|error| invalid(&error))?;
                     let index = check_import(import.module, import.name, import.ty, &types)?;
                     functions.push(index);
+                    imports_wasi |= import.module == wasi::MODULE;
                 }
             }
             Payload::FunctionSection(section) => {
@@ -256,6 +257,12 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
             "\"_initialize\" and \"__wasm_call_ctors\", if at all, as functions () -> ()",
         ));
     }
+    // The runtime of a WASI program starts in `_start`, and has ended when that returns.
+    if imports_wasi && named("_start") && !abi::SET_UP.into_iter().any(named) {
+        return Err(missing(
+            "\"_initialize\" instead of \"_start\": build it as a library, in Go with -buildmode=c-shared",
+        ));
+    }
     if named(abi::INIT) && !function(abi::INIT).is_some_and(answers_i32) {
         return Err(missing("\"init\", if at all, as a function () -> i32"));
     }
@@ -268,6 +275,24 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
     Ok(())
 }
 
+/// The parameters of a function that a filter may import, and whether it returns an `i32`.
+fn signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
+    match module {
+        abi::HOST => {
+            let (_, count, answer) = abi::functions().find(|(function, ..)| *function == name)?;
+            Some((vec![ValType::I32; count], answer))
+        }
+        wasi::MODULE => {
+            let parameters = wasi::parameter_bits(name)?.iter().map(|bits| match bits {
+                64 => ValType::I64,
+                _ => ValType::I32,
+            });
+            Some((parameters.collect(), name != wasi::EXIT))
+        }
+        _ => ((module, name) == abi::ABORT).then(|| (vec![ValType::I32; 4], false)),
+    }
+}
+
 /// Returns the type index of an import, or refuses the import.
 fn check_import(
     module: &str,
@@ -275,26 +300,19 @@ fn check_import(
     kind: TypeRef,
     types: &[Option<FuncType>],
 ) -> Result<u32, CompileError> {
-    let (parameters, answer) = if (module, name) == abi::ABORT {
-        (4, false)
-    } else {
-        let known =
-            abi::functions().find(|(function, ..)| module == abi::HOST && *function == name);
-        let (_, parameters, answer) = known.ok_or_else(|| CompileError::ForbiddenImport {
+    let (parameters, answer) =
+        signature(module, name).ok_or_else(|| CompileError::ForbiddenImport {
             module: module.to_owned(),
             name: name.to_owned(),
         })?;
-        (parameters, answer)
-    };
     if let TypeRef::Func(index) = kind
         && let Some(Some(function)) = types.get(index as usize)
-        && function.params().len() == parameters
-        && function.params().iter().all(|p| *p == ValType::I32)
+        && function.params() == parameters
         && function.results() == if answer { &[ValType::I32][..] } else { &[] }
     {
         return Ok(index);
     }
-    let list = vec!["i32"; parameters].join(", ");
+    let list = Vec::from_iter(parameters.iter().map(ValType::to_string)).join(", ");
     let expected = format!("({list}){}", if answer { " -> i32" } else { "" });
     Err(CompileError::ImportType {
         module: module.to_owned(),

@@ -168,7 +168,7 @@ fn each_refusal_names_the_fault() {
             format!(
                 "(module (import \"wasi_snapshot_preview1\" \"fd_write\" (func)) {head} {filter})"
             ),
-            "import wasi_snapshot_preview1.fd_write is not allowed",
+            "import wasi_snapshot_preview1.fd_write must be a function (i32, i32, i32, i32) -> i32",
         ),
         (
             format!("(module (import \"minimq\" \"shutdown\" (func)) {head} {filter})"),

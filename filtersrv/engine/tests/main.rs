@@ -5,3 +5,4 @@ mod examples;
 mod filters;
 mod hostile;
 mod support;
+mod wasi;

@@ -68,7 +68,7 @@ fn refused() -> Vec<(Vec<u8>, &'static str)> {
     ]
 }
 
-/// Uploads until the module has had its turn at the only compiler thread, as consumers do. Each answer must come in time.
+/// Uploads until the module has had its turn at its compiler thread, as consumers do. Each answer must come in time.
 async fn upload_until_compiled(member: &Member, body: &[u8]) -> (i32, String) {
     let deadline = Instant::now() + WAIT.0;
     loop {

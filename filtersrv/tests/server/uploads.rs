@@ -76,7 +76,7 @@ async fn refusals_say_what_is_wrong() {
         (format!("(module {head})"), "must export \"filter\""),
         (
             format!("(module (import \"wasi_snapshot_preview1\" \"fd_write\" (func)) {head})"),
-            "import wasi_snapshot_preview1.fd_write is not allowed",
+            "import wasi_snapshot_preview1.fd_write must be a function (i32, i32, i32, i32) -> i32",
         ),
         ("(module (func".to_owned(), "the text form does not parse"),
         (format!("{good} )"), "the text form does not parse"),

@@ -10,7 +10,8 @@ use minimq_protocol::body::{FilterAttachment, FilterNote};
 use minimq_protocol::internal::catalog::setting::Kind;
 use serde_json::json;
 
-use super::wasm::{LocalFilter, read_module};
+use super::compiling::CompileProgress;
+use super::wasm::{check_module, read_module};
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
@@ -224,20 +225,37 @@ async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &st
 async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     let (name, path) = (&args.name, &args.module);
     let module = read_module(path)?;
-    // A broker without a filter server cannot check it.
-    if cfg!(feature = "filters") {
-        LocalFilter::compile(path, &module, "", "")?;
-    }
+    check_module(path, &module)?;
     cx.expect_all_sets(Needs::AnyMember).await?;
+    let before = cx.admin.deployed_filters().await?;
+    let progress = CompileProgress::start(name, module.len());
     let change = cx.admin.deploy_filter(name, module).await?;
+    drop(progress);
     let line = format!("{name}@{} is deployed", change.version);
-    Ok(changed(
+    let report = changed(
         cx,
         change,
         &line,
         "filterAttach gives that broker the version later",
     )
-    .await)
+    .await;
+    Ok(report.lines(displaced(cx, &before).await))
+}
+
+/// A line that names the versions which brokers have deleted since `before`.
+async fn displaced(cx: &Context, before: &ClusterFilters) -> Option<String> {
+    let now = cx
+        .admin
+        .deployed_filters()
+        .await
+        .ok()
+        .filter(|now| now.missed.is_empty())?;
+    let gone = versions(before)
+        .into_iter()
+        .map(|row| row.version)
+        .filter(|old| now.find(&old.name, old.version).is_err());
+    let names = Vec::from_iter(gone.map(|old| format!("{}@{}", old.name, old.version)));
+    (!names.is_empty()).then(|| format!("deleted to make room: {}", names.join(", ")))
 }
 
 /// The attachment as the command line gives it, without its policy.
@@ -291,7 +309,11 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         policy.clone_into(&mut attachment.on_error);
     }
     let unknown = unknown_group(cx, &all, group).await;
+    let progress = all
+        .find(&attachment.name, attachment.version)
+        .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
     let change = cx.admin.attach_filter(&attachment).await?;
+    drop(progress);
     attachment.version = change.version;
     let mut filter = attachment.filter();
     let mut settings = format!("on an error: {}", attachment.on_error);

@@ -25,7 +25,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 struct FilterNewArgs {
     /// Name of the project, or the path of its new folder
     name: String,
-    /// rust (reads properties), json (Rust, reads a JSON body), c or assemblyscript
+    /// rust (reads properties), json (Rust, reads a JSON body), go, c or assemblyscript
     #[arg(long, default_value = "rust")]
     template: Language,
 }
@@ -90,6 +90,7 @@ const SAMPLES: (&str, &str) = ("orders.jsonl", include_str!("../../templates/ord
 enum Language {
     Rust,
     Json,
+    Go,
     C,
     Assemblyscript,
 }
@@ -103,11 +104,16 @@ impl FromStr for Language {
             &[
                 ("rust", Self::Rust),
                 ("json", Self::Json),
+                ("go", Self::Go),
                 ("c", Self::C),
                 ("assemblyscript", Self::Assemblyscript),
             ],
         )
-        .map_err(|_| WrongValue(format!("is rust, json, c or assemblyscript, not {text:?}")))
+        .map_err(|_| {
+            WrongValue(format!(
+                "is rust, json, go, c or assemblyscript, not {text:?}"
+            ))
+        })
     }
 }
 
@@ -130,6 +136,35 @@ impl Template {
                 include_str!("../../templates/json.rs"),
                 "serde_json = \"1\"\n",
             ),
+            Language::Go => Self {
+                files: vec![
+                    (
+                        "filter.go",
+                        include_str!("../../templates/go/filter.go").into(),
+                    ),
+                    (
+                        "filter_test.go",
+                        include_str!("../../templates/go/filter_test.go").into(),
+                    ),
+                    (
+                        "minimq.go",
+                        include_str!("../../templates/go/minimq.go").into(),
+                    ),
+                    (
+                        "minimq_wasip1.go",
+                        include_str!("../../templates/go/minimq_wasip1.go").into(),
+                    ),
+                    // A bare name could be that of a standard package.
+                    ("go.mod", format!("module filters/{name}\n\ngo 1.24.0\n")),
+                ],
+                build: vec![
+                    "go test".into(),
+                    format!(
+                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o {module}"
+                    ),
+                ],
+                module,
+            },
             Language::C => Self {
                 files: vec![
                     ("filter.c", include_str!("../../templates/filter.c").into()),

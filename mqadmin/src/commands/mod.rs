@@ -7,6 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod brokers;
 pub(crate) mod cluster_catalog;
 pub(crate) mod cluster_file;
+mod compiling;
 pub(crate) mod completion;
 pub(crate) mod configuration;
 pub(crate) mod consume;

@@ -31,6 +31,18 @@ pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
     Ok(user_text::decode(&module).into_owned().into())
 }
 
+/// Refuses what is no filter, which a broker without a filter server cannot do. Filter servers compile it, and apply their own limits.
+#[cfg(feature = "filters")]
+pub(super) fn check_module(path: &str, module: &[u8]) -> Result<(), Failure> {
+    minimq_filter_engine::internal::check(module)
+        .map_err(|error| Failure::Refused(format!("{path}: {error}")))
+}
+
+#[cfg(not(feature = "filters"))]
+pub(super) fn check_module(_path: &str, _module: &[u8]) -> Result<(), Failure> {
+    Ok(())
+}
+
 #[cfg(feature = "filters")]
 mod engine {
     use std::collections::BTreeMap;
@@ -43,6 +55,7 @@ mod engine {
     use minimq_protocol::message::MessageView;
 
     use super::LogLine;
+    use crate::commands::compiling::CompileProgress;
     use crate::failure::Failure;
 
     /// A compiled module and its present instance.
@@ -61,6 +74,7 @@ mod engine {
             topic: &str,
             group: &str,
         ) -> Result<Self, Failure> {
+            let _progress = CompileProgress::start(path, module.len());
             let refused = |error: CompileError| Failure::Refused(format!("{path}: {error}"));
             let filter = Engine::new(EngineConfig::default())
                 .and_then(|engine| engine.compile(module))

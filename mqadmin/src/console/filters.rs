@@ -48,6 +48,17 @@ fn attachment_row(Attachment { sums, brokers }: &Attachment) -> Vec<Markup> {
     ]
 }
 
+/// The section of a group's page.
+pub(super) fn of_group(attached: &[Attachment]) -> Markup {
+    html! {
+        @if !attached.is_empty() {
+            h2 #filters { "Filters" }
+            p { "The group gets only the messages that these filters keep." }
+            (table(&ATTACHMENT, attached.iter().map(attachment_row)))
+        }
+    }
+}
+
 fn deployed(all: &ClusterFilters, fields: &Fields) -> Markup {
     let (attached, versions) = (attachments(all), versions(all));
     let (attached, more_attached) =

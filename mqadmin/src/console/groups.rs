@@ -21,10 +21,11 @@ use super::reading::{self, Progress, members};
 use super::samples::Series;
 use super::search_form::name_search;
 use super::site::Site;
-use super::{dead_letters, one_queue};
+use super::{dead_letters, filters, one_queue};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::dead_letters::DeadLetters;
+use crate::queries::filter_deploy::attachments_of;
 use crate::queries::members::all_connections;
 use crate::queries::progress::owners;
 use crate::queries::ranking::Order;
@@ -249,6 +250,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Err(failure) => (0, vec![failure.describe()]),
     };
 
+    let attached = attachments_of(cx, group).await;
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
 
     let behind = |offsets: &OffsetWrapper| {
@@ -308,6 +310,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
                 topics.iter().map(|(topic, behind)| topic_row(group, topic, *behind))))
             (other_topics)
         }
+        (filters::of_group(attached.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
         (received_table(group, &received, fields))
         @if !queues.is_empty() {
@@ -319,5 +322,10 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     Ok(Page::new("/groups", format!("Group {group}"), body)
         .notices(missing)
         .notices(unknown)
+        .notices(
+            attached
+                .err()
+                .map(|failure| format!("the group's filters are unknown: {}", failure.describe())),
+        )
         .notices(uncounted))
 }

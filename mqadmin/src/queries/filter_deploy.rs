@@ -6,6 +6,7 @@ use minimq_client::Error;
 use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::{AttachedFilter, FilterAttachment, FilterNote, FilterVersion};
 
+use super::answers::is_foreign;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::text;
@@ -97,6 +98,16 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
         }
     }
     found.into_values().collect()
+}
+
+/// The attachments of one group, at the masters that answer. RocketMQ's brokers have none.
+pub(crate) async fn attachments_of(cx: &Context, group: &str) -> Result<Vec<Attachment>, Failure> {
+    let mut found = match cx.admin.deployed_filters().await {
+        Err(error) if is_foreign(&error) => Vec::new(),
+        all => attachments(&all?),
+    };
+    found.retain(|row| row.sums.attachment.group == group);
+    Ok(found)
 }
 
 impl Attachment {

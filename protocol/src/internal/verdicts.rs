@@ -1,4 +1,5 @@
-//! Optional fields of code 31012, with which a broker asks for the verdicts of a deployed filter. Older peers ignore them.
+//! Additions to the requests about deployed filters, above all to code 31012, with which a broker asks for verdicts. Older peers
+//! ignore these fields.
 
 use crate::MessageView;
 use crate::message::{MAGIC_AT, body_at, body_len_at};
@@ -8,6 +9,19 @@ pub const MOST_KEPT: &str = "mostKept";
 
 /// In an answer: the module can learn nothing about a body, not even its length. Later requests may leave the bodies out.
 pub const IGNORES_BODIES: &str = "ignoresBodies";
+
+/// In a request: the verdict is only shown, so it must neither count nor pause the filter. With this field, code 31034 asks a broker
+/// for the verdict on the record in its body.
+pub const TRIAL: &str = "trial";
+
+/// In the broker's answer to a trial: `true` or `false`, unless the filter fails on the message.
+pub const KEPT: &str = "kept";
+
+/// In the broker's answer to a trial: why the filter fails on the message.
+pub const FAILURE: &str = "failure";
+
+/// The response code for loading, deploying or attaching a module that is still being compiled. Repeat the request.
+pub const STILL_COMPILING: i32 = 31011;
 
 /// Appends the record of a message, with an empty body.
 pub fn append_without_body(message: &MessageView, out: &mut Vec<u8>) {

@@ -16,7 +16,7 @@ use crate::consume::retries::LetterCause;
 use crate::state::{Attached, OnError, note};
 
 use super::late_calls::CallOutcome;
-use super::{EvaluationError, Filters, NO_SERVER};
+use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 
 /// After this time, the messages that are evaluated so far are enough.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -191,7 +191,10 @@ impl Filters {
                 tokio::time::timeout(READY_TIMEOUT, self.until_ready(group, topic)).await;
             return is_ready.map_err(|_| NoVerdict::NoServer(refusal(why)));
         }
-        let answer = self.runner.evaluate(attached, messages, max_kept).await;
+        let answer = self
+            .runner
+            .evaluate(attached, messages, Purpose::Delivery { max_kept })
+            .await;
         let now = self.deployed.attached(group, topic);
         if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
             return Ok(());
@@ -212,7 +215,7 @@ impl Filters {
             .read_per_kept
             .store((evaluated / kept.max(1)).max(1), Ordering::Relaxed);
         verdicts.extend(answer.verdicts);
-        let failure = answer.failure.map(|why| {
+        let failure = answer.failure.as_ref().map(|why| {
             let message = &messages[evaluated];
             (
                 message,
@@ -242,9 +245,15 @@ impl Filters {
             OnError::Pass => verdicts.push(true),
             OnError::Drop => verdicts.push(false),
             OnError::DeadLetter => {
-                let stored = self
-                    .dead_letter(attached, message, refusal(&why).remark.into())
-                    .await;
+                // Lists show only the start of the reason, beside the group and the topic.
+                let cause = answer.failure.unwrap_or_default();
+                let reason = format!(
+                    "{cause}; filter {}, offset {} of {}",
+                    attached.attachment.filter(),
+                    message.queue_offset(),
+                    message.topic()
+                );
+                let stored = self.dead_letter(attached, message, reason).await;
                 if let Err(not) = stored {
                     let why = format!("{why}; it did not become a dead letter: {}", not.remark);
                     note(&mut attached.figures.lock().failures, &why, now_ms());
@@ -260,6 +269,28 @@ impl Filters {
             }
         }
         Ok(())
+    }
+
+    /// What the group's filter says of a message. Nothing is counted, and no error policy applies.
+    pub(crate) async fn try_out(
+        &self,
+        group: &str,
+        topic: &str,
+        message: MessageView,
+    ) -> Result<Evaluation, Refusal> {
+        let attached = self.deployed.attached(group, topic).ok_or_else(|| {
+            Refusal::error(format!("group {group} has no filter for topic {topic}"))
+        })?;
+        if let Some(outage) = self.outage(group, topic) {
+            return Err(outage);
+        }
+        let answer = self
+            .runner
+            .evaluate(&attached, &[message], Purpose::Trial)
+            .await;
+        answer.map_err(
+            |(EvaluationError::NoServer(why) | EvaluationError::Refused(why))| Refusal::error(why),
+        )
     }
 
     fn why_not_ready(&self, attached: &Attached) -> Option<&'static str> {

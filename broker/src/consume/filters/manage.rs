@@ -1,5 +1,7 @@
 //! Deploys, attaches, detaches and deletes filters.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
 use minimq_protocol::code::response;
@@ -13,14 +15,11 @@ use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::state::{Change, module_changes};
 
-use super::{Filters, NO_SERVER};
+use super::{Filters, NO_SERVER, room};
 
 const MIB: i64 = 1 << 20;
 /// The largest module, in the form in which it is given. With its header it must fit a frame.
 const LARGEST_MODULE: i64 = 8 * MIB;
-/// All modules together. Each snapshot of the journal has them.
-const ALL_MODULES: i64 = 32 * MIB;
-const MOST_VERSIONS: usize = 1_000;
 const MOST_ATTACHMENTS: usize = 1_000;
 /// Bytes of the names and values of an attachment's parameters.
 const PARAMETERS: usize = 4 << 10;
@@ -63,12 +62,12 @@ impl Filters {
         self.deployed.version(name, version).ok_or_else(missing)
     }
 
-    fn is_stored(&self, new: &FilterVersion) -> Result<bool, Refusal> {
-        Self::is_among(new, &self.deployed.versions())
-    }
-
-    /// Whether `all` have this version already. Refuses one that cannot be added to them.
-    pub(crate) fn is_among(new: &FilterVersion, all: &[FilterVersion]) -> Result<bool, Refusal> {
+    /// The versions that must be deleted from `all` to add this one. `None` if they have it already. Refuses one that cannot be added.
+    pub(crate) fn displaced_by(
+        &self,
+        new: &FilterVersion,
+        all: &[FilterVersion],
+    ) -> Result<Option<Vec<FilterVersion>>, Refusal> {
         let FilterVersion {
             name,
             version,
@@ -91,16 +90,12 @@ impl Filters {
             .find(|known| known.name == *name && known.version == *version)
         {
             refuse_if(known.hash != new.hash, || other_module(name, *version))?;
-            return Ok(true);
+            return Ok(None);
         }
-        let bytes = all.iter().map(|one| one.size).sum::<i64>() + size;
-        refuse_if(all.len() >= MOST_VERSIONS || bytes > ALL_MODULES, || {
-            format!(
-                "a broker keeps at most {MOST_VERSIONS} versions of filters, with {} MiB together: delete some with `mqadmin filterDelete`",
-                ALL_MODULES / MIB
-            )
-        })?;
-        Ok(false)
+        let attached = self.deployed.all_attached();
+        let attachments = attached.iter().map(|attached| &attached.attachment);
+        let used = BTreeSet::from_iter(attachments.map(|used| (&used.name, used.version)));
+        room::displaced_by(new, all, |old| !used.contains(&(&old.name, old.version))).map(Some)
     }
 
     pub(crate) fn version_of(
@@ -125,10 +120,12 @@ impl Filters {
     ) -> Result<PendingChange, Refusal> {
         let version = self.version_of(header, module);
         drop(self.log.writer()?);
-        if !self.is_stored(&version)? {
+        let displaced =
+            |version: &FilterVersion| self.displaced_by(version, &self.deployed.versions());
+        if displaced(&version)?.is_some() {
             self.runner.load_everywhere(None, module)?;
         }
-        self.store_if(version, module, |version| Ok(!self.is_stored(version)?))
+        self.store_instead_of(version, module, displaced)
     }
 
     /// The journal may use the room that a full disk keeps for commits, and a module must not take it.
@@ -148,10 +145,26 @@ impl Filters {
         module: &Bytes,
         is_wanted: impl FnOnce(&FilterVersion) -> Result<bool, Refusal>,
     ) -> Result<PendingChange, Refusal> {
+        self.store_instead_of(version, module, |version| {
+            Ok(is_wanted(version)?.then(Vec::new))
+        })
+    }
+
+    /// As [`Filters::store_if`], with an answer like that of [`Filters::displaced_by`].
+    fn store_instead_of(
+        &self,
+        version: FilterVersion,
+        module: &Bytes,
+        displaced: impl FnOnce(&FilterVersion) -> Result<Option<Vec<FilterVersion>>, Refusal>,
+    ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
-        if is_wanted(&version)? {
+        if let Some(displaced) = displaced(&version)? {
             self.check_disk()?;
+            for FilterVersion { name, version, .. } in displaced {
+                writer.write([Change::FilterDeleted(name.clone(), version)])?;
+                tracing::info!(name, version, "old filter deleted to make room");
+            }
             writer.write(module_changes(
                 version.clone(),
                 module.clone(),

@@ -1,10 +1,12 @@
 //! Filters that are deployed by name. `manage` changes their modules and attachments, and `apply` decides which messages a group gets.
-//! `late_calls` keeps the verdicts that come too late for their request. No module runs in the broker.
+//! `late_calls` keeps the verdicts that come too late for their request, and `room` limits the stored versions.
+//! No module runs in the broker.
 
 mod apply;
 mod late_calls;
 mod manage;
 mod missing;
+mod room;
 
 use std::sync::Arc;
 
@@ -63,6 +65,15 @@ impl Evaluation {
     }
 }
 
+/// What verdicts are needed for.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    /// A filter server stops after `max_kept` kept messages, unless it is of an older release.
+    Delivery { max_kept: usize },
+    /// They are only shown.
+    Trial,
+}
+
 /// Why a batch was not evaluated.
 pub(crate) enum EvaluationError {
     NoServer(String),
@@ -74,12 +85,11 @@ pub(crate) trait FilterRunner: Send + Sync {
     /// Whether one is registered.
     fn is_available(&self) -> bool;
 
-    /// A filter server stops after `most_kept` kept messages, unless it is of an older release.
     fn evaluate<'a>(
         &'a self,
         attached: &'a Attached,
         messages: &'a [MessageView],
-        most_kept: usize,
+        purpose: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>>;
 
     /// Gives a module to all of them, and waits on this thread. Returns whether one has taken it; an error if one refuses it.

@@ -9,7 +9,9 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
-use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, append_without_body};
+use minimq_protocol::internal::verdicts::{
+    IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL, append_without_body,
+};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{CallError, Connection};
@@ -18,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::Refusal;
 use crate::clients::FilterServerRegistry;
-use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER};
+use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER, Purpose};
 use crate::state::Attached;
 
 /// How long a request waits for a filter server. Stock clients give a pull 10 s or more.
@@ -47,11 +49,11 @@ impl FilterRunner for ConnectedFilterServers {
         &'a self,
         attached: &'a Attached,
         messages: &'a [MessageView],
-        most_kept: usize,
+        purpose: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         Box::pin(async move {
             let answer = self
-                .ask(attached, messages, most_kept)
+                .ask(attached, messages, purpose)
                 .await
                 .map_err(EvaluationError::NoServer)?;
             if answer.code != response::SUCCESS {
@@ -90,6 +92,9 @@ impl FilterRunner for ConnectedFilterServers {
             .flatten()
             .find(|answer| answer.code != response::SUCCESS)
         {
+            if refused.code == STILL_COMPILING {
+                return Err(Refusal::new(STILL_COMPILING, refused.remark().to_owned()));
+            }
             return Err(Refusal::error(format!(
                 "the filter server refuses the filter: {}",
                 refused.remark()
@@ -115,15 +120,18 @@ impl ConnectedFilterServers {
         &self,
         attached: &Attached,
         messages: &[MessageView],
-        most_kept: usize,
+        purpose: Purpose,
     ) -> Result<Command, String> {
         let header = JudgeMessagesRequest {
             id: attached.attachment.id,
         };
         let request = Command::request_with(request::JUDGE_MESSAGES, &header)
             .with_serialize(SerializeType::Rocketmq)
-            .with_ext(MOST_KEPT, &most_kept.to_string())
             .with_body(records_for(attached, messages));
+        let request = match purpose {
+            Purpose::Delivery { max_kept } => request.with_ext(MOST_KEPT, &max_kept.to_string()),
+            Purpose::Trial => request.with_ext(TRIAL, "true"),
+        };
         // The queues of a topic are spread over the servers.
         let turn = (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
         let begun = Instant::now();
@@ -131,9 +139,12 @@ impl ConnectedFilterServers {
         while begun.elapsed() < WAIT && !self.stopping.is_cancelled() {
             if let Some(server) = self.filter_servers.runner(turn) {
                 match ask_at(&server, attached, &request).await {
-                    // Attachments that followed each other quickly have displaced this one.
+                    // Another request has left it compiling, or attachments that followed each other quickly have displaced it.
                     Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
-                        why = "the filter server has not kept it".to_owned()
+                        why = "the filter server has not loaded it yet".to_owned()
+                    }
+                    Ok(answer) if answer.code == STILL_COMPILING => {
+                        why = answer.remark().to_owned()
                     }
                     Ok(answer) => return Ok(answer),
                     Err(error) => {

@@ -16,7 +16,7 @@ use super::format::{Attachment, ClusterFile, Module};
 use super::plan::{Plan, Request};
 use super::source::Source;
 use super::state::SetState;
-use crate::commands::wasm::{LocalFilter, read_module};
+use crate::commands::wasm::{check_module, read_module};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::settings::Settings;
@@ -160,9 +160,8 @@ impl Planner<'_> {
         let module = self.plan.check(path, load(self.source, entry))?;
         let count = self.plan.changes.len();
         let version = self.deploy(name, &module);
-        if cfg!(feature = "filters") && self.plan.changes.len() > count {
-            self.plan
-                .check(path, LocalFilter::compile(name, &module, "", ""))?;
+        if self.plan.changes.len() > count {
+            self.plan.check(path, check_module(name, &module))?;
         }
         Some(version)
     }

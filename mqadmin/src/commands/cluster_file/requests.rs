@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
+use minimq_client::internal::until_compiled;
 use minimq_protocol::Command;
 use minimq_protocol::body::{GroupsToSet, TopicsToSet};
 use minimq_protocol::code::{request, response};
@@ -13,6 +14,7 @@ use minimq_protocol::internal::catalog::sets::SETS_FIELD;
 use minimq_protocol::refusal::RefusalKind;
 
 use super::plan::{Change, Plan, Request};
+use crate::commands::compiling::CompileProgress;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Subject, confirm};
@@ -243,6 +245,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
             version,
             module,
         } => {
+            let _progress = CompileProgress::start(name, module.len());
             let header = FilterVersionRequest {
                 name,
                 version: *version,
@@ -279,7 +282,7 @@ async fn call(cx: &Context, addr: &str, request: Command) -> Result<(), Failure>
         .admin
         .clone()
         .timeout(cx.common.timeout.unwrap_or(LONG_TIMEOUT));
-    let answer = admin.raw(addr, request).await?;
+    let answer = until_compiled(|| admin.raw(addr, request.clone())).await?;
     if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) {
         cx.reach.warn(format!(
             "{addr} has no slave in sync, so the change is on that broker only"

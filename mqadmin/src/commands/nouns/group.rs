@@ -8,6 +8,7 @@ use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, optional_cluster};
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::filter_deploy::ATTACHMENTS;
 use crate::commands::groups::retry_policy;
 use crate::commands::offsets;
 use crate::commands::progress::{ConsumerProgressArgs, progress};
@@ -16,6 +17,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, delete_group};
 use crate::operations::offsets::Reset;
 use crate::queries::by_set::Kind;
+use crate::queries::filter_deploy::attachments_of;
 use crate::queries::ranking::group_lags;
 use crate::report::Report;
 use crate::target::Target;
@@ -199,13 +201,18 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .await?;
     let found = Kind::Group.existing(cx, group, &masters).await?;
     let of_group = ConsumerProgressArgs::of_group(group, cluster.as_deref());
-    let (members, progress) = tokio::join!(members(cx, group), progress(cx, &of_group));
+    let (members, filters, progress) = tokio::join!(
+        members(cx, group),
+        filters(cx, group),
+        progress(cx, &of_group)
+    );
     let offline = Report::new(json!([])).line("No member is connected.");
     let unread = Report::default().line("The group has no offsets yet.");
     Ok(Report::new(json!({ "group": group }))
         .missing(found.missing)
         .section("settings", settings::table(&found.sets))
         .section("members", found_or(members, offline))
+        .section("filters", filters.unwrap_or_else(Report::failed))
         .section("progress", found_or(progress, unread)))
 }
 
@@ -227,6 +234,13 @@ async fn members(cx: &Context, group: &str) -> Outcome {
             }),
         ],
     ))
+}
+
+async fn filters(cx: &Context, group: &str) -> Outcome {
+    Ok(match &attachments_of(cx, group).await?[..] {
+        [] => Report::new(json!([])),
+        attached => Report::default().columns(attached, ATTACHMENTS),
+    })
 }
 
 async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {

@@ -1,0 +1,48 @@
+//! The room for versions of filters, and which old versions give way to a new one.
+
+use std::cmp::Reverse;
+
+use minimq_protocol::body::FilterVersion;
+
+use crate::base::Refusal;
+
+/// Bytes of all modules together. Each snapshot of the journal has them.
+const MAX_BYTES: i64 = 32 << 20;
+const MAX_VERSIONS: usize = 1_000;
+/// So many versions of each filter never give way: the newest, and one for a rollback.
+const KEPT_VERSIONS: usize = 2;
+
+fn bytes_of(versions: &[&FilterVersion]) -> i64 {
+    versions.iter().map(|version| version.size).sum()
+}
+
+/// The versions to delete so that `new` fits. The filter whose old versions take the most room loses its oldest first.
+pub(super) fn displaced_by(
+    new: &FilterVersion,
+    stored: &[FilterVersion],
+    is_unused: impl Fn(&FilterVersion) -> bool,
+) -> Result<Vec<FilterVersion>, Refusal> {
+    let mut all = Vec::from_iter(stored.iter().chain([new]));
+    all.sort_by_key(|version| (&version.name, Reverse(version.version)));
+    let mut spare_by_name = Vec::from_iter(all.chunk_by(|a, b| a.name == b.name).map(|versions| {
+        let older = versions.iter().copied().skip(KEPT_VERSIONS);
+        Vec::from_iter(older.filter(|version| *version != new && is_unused(version)))
+    }));
+    let mut bytes = bytes_of(&all);
+    let mut displaced = Vec::new();
+    while bytes > MAX_BYTES || all.len() - displaced.len() > MAX_VERSIONS {
+        let largest = match bytes > MAX_BYTES {
+            true => spare_by_name.iter_mut().max_by_key(|spare| bytes_of(spare)),
+            false => spare_by_name.iter_mut().max_by_key(|spare| spare.len()),
+        };
+        let oldest = largest.and_then(Vec::pop).ok_or_else(|| {
+            Refusal::error(format!(
+                "a broker keeps at most {MAX_VERSIONS} versions of filters, with {} MiB together: delete some with `mqadmin filterDelete`",
+                MAX_BYTES >> 20
+            ))
+        })?;
+        bytes -= oldest.size;
+        displaced.push(oldest.clone());
+    }
+    Ok(displaced)
+}

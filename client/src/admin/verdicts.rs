@@ -1,0 +1,100 @@
+//! What a group's attached filter says of one message. Brokers keep no verdicts, so the filter runs again.
+
+use minimq_protocol::body::{BrokerData, FilterAttachment};
+use minimq_protocol::code::response;
+use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
+use minimq_protocol::name::RETRY_PREFIX;
+use minimq_protocol::properties::name::RETRY_TOPIC;
+
+use super::Admin;
+use super::deployed::about_attachment;
+use crate::Delivery;
+use crate::error::Result;
+
+pub(super) struct Verdict {
+    /// Whether the filter has let the group get the message, or will. `None` if that is not certain.
+    pub(super) is_delivered: Option<bool>,
+    pub(super) explanation: String,
+}
+
+impl Verdict {
+    fn uncertain(explanation: String) -> Self {
+        Self {
+            is_delivered: None,
+            explanation,
+        }
+    }
+}
+
+impl Admin {
+    /// `None` if the group has no filter for the message.
+    pub(super) async fn verdict(&self, message: &Delivery, group: &str) -> Option<Verdict> {
+        match self.ask_for_verdict(message, group).await {
+            Ok(verdict) => verdict,
+            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => None,
+            Err(error) => Some(Verdict::uncertain(format!(
+                "cannot tell whether a filter drops the message: {error}"
+            ))),
+        }
+    }
+
+    async fn ask_for_verdict(&self, message: &Delivery, group: &str) -> Result<Option<Verdict>> {
+        let record = message.record();
+        let topic = record
+            .properties()
+            .get(RETRY_TOPIC)
+            .filter(|_| record.topic().starts_with(RETRY_PREFIX))
+            .unwrap_or(record.topic());
+        let sets = self.cluster_info().await?.broker_addr_table;
+        let store = record.store_host().to_string();
+        let has_message = |set: &&BrokerData| {
+            set.broker_name == message.queue().broker_name
+                || set.broker_addrs.values().any(|addr| *addr == store)
+        };
+        let set = sets.values().find(has_message);
+        let Some(addr) = set.and_then(|set| set.broker_addrs.values().next()) else {
+            return Ok(None);
+        };
+        let Some(attached) = self.attached_filter(addr, group, topic).await? else {
+            return Ok(None);
+        };
+        self.try_filter(addr, &attached.attachment, message)
+            .await
+            .map(Some)
+    }
+
+    async fn try_filter(
+        &self,
+        addr: &str,
+        attachment: &FilterAttachment,
+        message: &Delivery,
+    ) -> Result<Verdict> {
+        let request = about_attachment(&attachment.group, &attachment.topic)
+            .with_ext(TRIAL, "true")
+            .with_body(message.record().clone().into_raw());
+        let answer = self.call(addr, request).await?;
+        let policy = &*attachment.on_error;
+        let (is_delivered, action) = match (answer.ext.get(KEPT), answer.ext.get(FAILURE)) {
+            (Some("true"), _) => (Some(true), "keeps the message".to_owned()),
+            (Some(_), _) => (Some(false), "drops the message".to_owned()),
+            (None, Some(why)) => (
+                matches!(policy, "pass" | "drop").then_some(policy == "pass"),
+                format!("fails on the message, and its policy is {policy}: {why}"),
+            ),
+            (None, None) => (
+                None,
+                "may drop the message; the broker is too old to tell".to_owned(),
+            ),
+        };
+        let explanation = format!("the group's filter {} {action}", attachment.filter());
+        if attachment.attached_timestamp > message.stored_ms() {
+            return Ok(Verdict::uncertain(format!(
+                "{explanation}. It was attached after the message was stored, so the group may have passed the message before"
+            )));
+        }
+        Ok(Verdict {
+            is_delivered,
+            explanation,
+        })
+    }
+}

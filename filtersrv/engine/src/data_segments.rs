@@ -1,0 +1,71 @@
+//! Joins the data segments of a module. Go writes tens of thousands, and wasmtime compiles code for each one, which takes longer
+//! than compiling all functions.
+
+use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
+
+/// Fewer segments cost too little to matter.
+const MIN_SEGMENTS: u32 = 100;
+const DATA_SECTION: u8 = 11;
+/// The start of a data section: one segment, active, at `i32.const 0`.
+const ONE_SEGMENT_AT_ZERO: [u8; 5] = [1, 0, 0x41, 0, 0x0b];
+
+/// An equivalent of a valid module, with one data segment. `None` if the module should stay as it is.
+pub(crate) fn joined(module: &[u8]) -> Option<Vec<u8>> {
+    let mut section_start = 0;
+    for payload in Parser::new(0).parse_all(module) {
+        match payload.ok()? {
+            // Only with this section may code refer to a segment by its number.
+            Payload::DataCountSection { .. } => return None,
+            Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS => {
+                let rest = module.get(segments.range().end..)?;
+                // The gaps between the segments must not turn a small module into a large one.
+                let image = memory_image(segments, 2 * module.len())?;
+                let mut section = ONE_SEGMENT_AT_ZERO.to_vec();
+                append_with_length(&mut section, &image);
+                let mut joined = module.get(..section_start)?.to_vec();
+                joined.push(DATA_SECTION);
+                append_with_length(&mut joined, &section);
+                joined.extend_from_slice(rest);
+                return Some(joined);
+            }
+            other => {
+                section_start = other
+                    .as_section()
+                    .map_or(section_start, |(_, range)| range.end)
+            }
+        }
+    }
+    None
+}
+
+/// The start of the memory after all segments are written to it.
+fn memory_image(segments: DataSectionReader<'_>, max_len: usize) -> Option<Vec<u8>> {
+    let mut image = Vec::new();
+    for segment in segments {
+        let segment = segment.ok()?;
+        let DataKind::Active { offset_expr, .. } = segment.kind else {
+            return None;
+        };
+        let Operator::I32Const { value } = offset_expr.get_operators_reader().read().ok()? else {
+            return None;
+        };
+        let start = usize::try_from(value).ok()?;
+        let end = start
+            .checked_add(segment.data.len())
+            .filter(|end| *end <= max_len)?;
+        image.resize(image.len().max(end), 0);
+        image.get_mut(start..end)?.copy_from_slice(segment.data);
+    }
+    Some(image)
+}
+
+/// The length is in LEB128.
+fn append_with_length(out: &mut Vec<u8>, bytes: &[u8]) {
+    let mut length = bytes.len();
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+    out.extend_from_slice(bytes);
+}

@@ -1,0 +1,149 @@
+//! The functions of WASI preview 1, which the runtimes of Go and other languages import. They reveal nothing, so that a filter stays
+//! a pure function: there are no files or sockets, the clock stands still, and random bytes are zeros.
+
+use wasmtime::{FuncType, Linker, Val, ValType};
+
+use crate::host::{Guest, Host, slice, slice_mut, split};
+use crate::printed::Stream;
+
+/// Module name of the imports.
+pub(crate) const MODULE: &str = "wasi_snapshot_preview1";
+/// The only function that returns no error number.
+pub(crate) const EXIT: &str = "proc_exit";
+
+/// All functions, by the bits of their integer parameters.
+const FUNCTIONS: &[(&[u8], &str)] = &[
+    (&[], "sched_yield"),
+    (&[32], "fd_close fd_datasync fd_sync proc_exit proc_raise"),
+    (
+        &[32; 2],
+        "args_get args_sizes_get clock_res_get environ_get environ_sizes_get fd_fdstat_get fd_fdstat_set_flags \
+         fd_filestat_get fd_prestat_get fd_renumber fd_tell random_get sock_shutdown",
+    ),
+    (
+        &[32; 3],
+        "fd_prestat_dir_name path_create_directory path_remove_directory path_unlink_file sock_accept",
+    ),
+    (&[32; 4], "fd_read fd_write poll_oneoff"),
+    (&[32; 5], "path_filestat_get path_symlink sock_send"),
+    (&[32; 6], "path_readlink path_rename sock_recv"),
+    (&[32; 7], "path_link"),
+    (&[32, 64], "fd_filestat_set_size"),
+    (&[32, 64, 32], "clock_time_get"),
+    (&[32, 64, 64], "fd_allocate fd_fdstat_set_rights"),
+    (&[32, 64, 32, 32], "fd_seek"),
+    (&[32, 64, 64, 32], "fd_advise fd_filestat_set_times"),
+    (&[32, 32, 32, 64, 32], "fd_pread fd_pwrite fd_readdir"),
+    (&[32, 32, 32, 32, 64, 64, 32], "path_filestat_set_times"),
+    (&[32, 32, 32, 32, 32, 64, 64, 32, 32], "path_open"),
+];
+
+const SUCCESS: i32 = 0;
+const BAD_FILE: i32 = 8;
+const BAD_ADDRESS: i32 = 21;
+
+/// What every clock shows, in nanoseconds. Go's runtime does not start at 0.
+const TIME: u64 = 1_000_000_000;
+
+/// A host function cannot be interrupted, so a write takes only this many buffers and bytes. The guest then writes the rest.
+const MAX_BUFFERS: i32 = 64;
+const MAX_WRITE: usize = 16 << 10;
+
+/// The bits of each parameter, if WASI has this function.
+pub(crate) fn parameter_bits(function: &str) -> Option<&'static [u8]> {
+    let found = FUNCTIONS
+        .iter()
+        .find(|(_, names)| names.split(' ').any(|name| name == function));
+    found.map(|(bits, _)| *bits)
+}
+
+/// The error number of an action that fails only on a bad pointer.
+fn errno(guest: &mut Guest<'_>, action: impl FnOnce(&mut [u8], &mut Host) -> Option<()>) -> i32 {
+    let done = split(guest).and_then(|(memory, host)| action(memory, host));
+    done.map_or(BAD_ADDRESS, |()| SUCCESS)
+}
+
+fn store(memory: &mut [u8], at: i32, value: &[u8]) -> Option<()> {
+    slice_mut(memory, at, value.len() as i32).map(|out| out.copy_from_slice(value))
+}
+
+fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
+    slice_mut(memory, at, length).map(|out| out.fill(0))
+}
+
+fn empty_list(mut guest: Guest<'_>, count: i32, bytes: i32) -> i32 {
+    errno(&mut guest, |memory, _| {
+        zero(memory, count, 4).and(zero(memory, bytes, 4))
+    })
+}
+
+fn time(mut guest: Guest<'_>, _clock: i32, _precision: i64, out: i32) -> i32 {
+    errno(&mut guest, |memory, _| {
+        store(memory, out, &TIME.to_le_bytes())
+    })
+}
+
+fn random(mut guest: Guest<'_>, out: i32, length: i32) -> i32 {
+    errno(&mut guest, |memory, _| zero(memory, out, length))
+}
+
+/// Returns at once, without events. It must not fail, since Go's runtime also polls during a garbage collection.
+fn poll(mut guest: Guest<'_>, _wanted: i32, _events: i32, _count: i32, out: i32) -> i32 {
+    errno(&mut guest, |memory, _| zero(memory, out, 4))
+}
+
+fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) -> i32 {
+    let stream = match file {
+        1 => Stream::Output,
+        2 => Stream::Error,
+        _ => return BAD_FILE,
+    };
+    errno(&mut guest, |memory, host| {
+        let (words, _) =
+            slice(memory, buffers, count.min(MAX_BUFFERS).checked_mul(8)?)?.as_chunks();
+        let mut written = 0;
+        for [at, length] in words.as_chunks().0 {
+            let bytes = slice(memory, i32::from_le_bytes(*at), i32::from_le_bytes(*length))?;
+            let bytes = bytes.get(..MAX_WRITE - written).unwrap_or(bytes);
+            host.print(stream, bytes);
+            written += bytes.len();
+        }
+        store(memory, out, &(written as u32).to_le_bytes())
+    })
+}
+
+fn exit(mut guest: Guest<'_>, status: i32) -> wasmtime::Result<()> {
+    let last_words = &mut guest.data_mut().last_words;
+    let why = last_words.get_or_insert_with(|| format!("it exited with status {status}"));
+    Err(wasmtime::Error::msg(why.clone()))
+}
+
+/// Defines all functions as failing, and then replaces those that a runtime needs.
+pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
+    for (bits, names) in FUNCTIONS {
+        let parameters = bits.iter().map(|bits| match bits {
+            64 => ValType::I64,
+            _ => ValType::I32,
+        });
+        let kind = FuncType::new(linker.engine(), parameters, [ValType::I32]);
+        for name in names.split(' ') {
+            linker.func_new(MODULE, name, kind.clone(), |_, _, results| {
+                results.fill(Val::I32(BAD_FILE));
+                Ok(())
+            })?;
+        }
+    }
+    linker
+        .allow_shadowing(true)
+        .func_wrap(MODULE, "args_sizes_get", empty_list)?
+        .func_wrap(MODULE, "args_get", |_: i32, _: i32| SUCCESS)?
+        .func_wrap(MODULE, "environ_sizes_get", empty_list)?
+        .func_wrap(MODULE, "environ_get", |_: i32, _: i32| SUCCESS)?
+        .func_wrap(MODULE, "clock_time_get", time)?
+        .func_wrap(MODULE, "random_get", random)?
+        .func_wrap(MODULE, "poll_oneoff", poll)?
+        .func_wrap(MODULE, "sched_yield", || SUCCESS)?
+        .func_wrap(MODULE, "fd_write", write)?
+        .func_wrap(MODULE, EXIT, exit)?;
+    Ok(())
+}
