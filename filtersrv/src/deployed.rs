@@ -23,7 +23,9 @@ use crate::upload::hash_of;
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
 
 /// A broker waits 12 s for the answer, and then takes this server for broken.
-const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
+const MAX_COMPILE_WAIT: Duration = Duration::from_millis(11_800);
+/// A deployment waits this many times as long as an upload, because the tools of earlier releases do not ask again.
+const WAITS_OF_AN_UPLOAD: u32 = 3;
 
 /// Receives the requests of the broker.
 #[derive(Default)]
@@ -77,8 +79,9 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
                 .compiler
                 .compile(hash, command.body.clone())
                 .map_err(text)?;
-            let wait =
-                Duration::from_millis(state.config.filter_compile_wait).min(MAX_COMPILE_WAIT);
+            let wait = Duration::from_millis(state.config.filter_compile_wait)
+                .saturating_mul(WAITS_OF_AN_UPLOAD)
+                .min(MAX_COMPILE_WAIT);
             let Ok(compiled) = tokio::time::timeout(wait, flight.land()).await else {
                 return Ok(still_compiling(command));
             };
