@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use minimq_client::Client;
+use minimq_protocol::message::split_records;
 use minimq_testkit::{Keys, Program, name_server};
 
 use super::WAIT;
@@ -31,6 +32,13 @@ fn start(program: &str, store: &Path, name_servers: &str, settings: &[&str]) -> 
 fn has_journal() -> bool {
     let keys = Command::new(released()).arg("-p").output().unwrap().stdout;
     String::from_utf8_lossy(&keys).contains("timerWheelEnable")
+}
+
+/// Checks every record of a store whose broker has stopped.
+fn assert_undamaged(store: &Path) {
+    let mut verify = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
+    let verified = verify.arg("storeVerify").arg(store).output().unwrap();
+    assert!(verified.status.success(), "{verified:?}");
 }
 
 /// Makes a member master, and waits until it takes messages.
@@ -128,6 +136,10 @@ async fn upgrade(order: [usize; 3], takes_turns: bool) {
         .unwrap();
     check(master, sent.copied.iter());
     client.shutdown().await;
+    for (id, broker) in brokers.iter_mut().enumerate() {
+        broker.stop();
+        assert_undamaged(&folder.path().join(format!("b{id}")));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,4 +179,31 @@ async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting
     let heard = Heard::start(&client, "later", "Later").await;
     heard.until(&["first", "second"]);
     assert_eq!(heard.end().await.len(), 2);
+}
+
+/// The release copies today's seals into the records that it delivers, where they do not match.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the broker of a release with a journal"]
+async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_messages() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = name_server(&Keys::name_server(folder.path()));
+    let (address, store) = (server.local_addr().to_string(), folder.path().join("store"));
+    let mut new = start(TODAY, &store, &address, &["messageDelayLevel=3s"]);
+    let mut wire = Wire::connect(&new.address).unwrap();
+    for body in ["first", "second"] {
+        assert_eq!(wire.call(&send_request("T", body, "DELAY\u{1}1")).code, 0);
+    }
+    new.kill();
+    let delivered = |broker: &Program| {
+        let answer = Wire::connect(&broker.address).unwrap().pull(0, 0);
+        Vec::from_iter(split_records(answer.body).map(|record| record.unwrap().into_raw()))
+    };
+    let mut old = start(&released(), &store, &address, &["messageDelayLevel=3s"]);
+    WAIT.until("both deliveries", || delivered(&old).len() == 2);
+    let copies = delivered(&old);
+    old.kill();
+    let mut new = start(TODAY, &store, &address, &["messageDelayLevel=3s"]);
+    assert_eq!(delivered(&new), copies);
+    new.stop();
+    assert_undamaged(&store);
 }
