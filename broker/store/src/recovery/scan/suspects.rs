@@ -1,0 +1,254 @@
+//! What the scan does at damage: whether the log ends there, where it goes on, and what lies behind its end.
+
+use std::ops::Range;
+
+use minimq_protocol::message::{
+    BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MIN_RECORD_LEN, PHYSICAL_OFFSET_AT,
+    RecordRef, SEAL_LEN, TOTAL_SIZE_AT,
+};
+use minimq_protocol::properties::PAIR_SEPARATOR;
+
+use super::{Pass, is_stale};
+use crate::append::queue_offsets::QueueOffsets;
+use crate::commit_log::scanner::{MOST_BESIDE_BODY, fault_of, read_i32};
+use crate::damage::{DamagedRange, SECTOR};
+use crate::dispatch_record::DispatchRecord;
+use crate::error::StoreError;
+use crate::offset::PhysicalOffset;
+use crate::recovery::Derived;
+use crate::recovery::tail::Torn;
+
+/// Bytes after the end that are searched to find out whether something was cut.
+const CUT_LOOK: i64 = 4 << 20;
+const SEAL_NAME: &[u8] = b"__CRC32#";
+
+/// A part that is probably damaged. It is reported once a whole record follows it.
+#[derive(Clone)]
+pub(super) struct Suspect {
+    pub(super) range: DamagedRange,
+    /// The record, if its lengths are valid.
+    pub(super) bytes: Vec<u8>,
+}
+
+impl Suspect {
+    /// Whether it is a record whose last byte was written.
+    fn is_complete(&self) -> bool {
+        self.bytes.last().is_some_and(|byte| *byte != 0)
+    }
+
+    /// Damage without a readable record.
+    pub(super) fn without_record(from: i64, to: i64, reason: String) -> Self {
+        Self {
+            range: DamagedRange::without_record(from..to, reason),
+            bytes: Vec::new(),
+        }
+    }
+}
+
+impl Pass<'_, '_> {
+    /// The end of the record at `at`, if only its size is wrong, or if its size leads to another record.
+    pub(super) fn end_despite_damaged_head(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+        let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
+        let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
+        if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
+            && let Some(end) = self.end_of_next_seal(at)?
+        {
+            let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
+            corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
+            if fault_of(&corrected, at).is_none() {
+                return Ok(Some(end));
+            }
+        }
+        let stated_end = at + i64::from(size);
+        Ok((size > 0 && self.may_begin_at(stated_end, at)?).then_some(stated_end))
+    }
+
+    /// Whether the last crash explains this damage.
+    pub(super) fn begins_tail(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+        let at = damage.range.from.get();
+        let is_torn = match self.scan.tail.torn {
+            Torn::LastWrite => false,
+            Torn::AnyFrom(start) => at >= start,
+            Torn::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(damage)?,
+        };
+        // If other damage comes directly before, the log ends at that.
+        self.has_met_tail = is_torn && self.suspects.is_empty();
+        Ok(is_torn)
+    }
+
+    fn has_sector_of_zeros(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+        let file_size = self.scan.config.mapped_file_size_commit_log as i64;
+        let mut at = damage.range.from.get();
+        let base = at - at % file_size;
+        let to = damage.range.to.get().max(at + MIN_RECORD_LEN as i64);
+        while at < to.min(base + file_size) {
+            let len = SECTOR - (at - base) as usize % SECTOR;
+            // A record begins with its size, whose first bytes are zero even if they were written.
+            let is_in_right_size = len < size_of::<i32>() && !damage.bytes.is_empty();
+            if !is_in_right_size && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0) {
+                return Ok(true);
+            }
+            at += len as i64;
+        }
+        Ok(false)
+    }
+
+    /// Where the record at `at` ends, if its lengths do not tell. The seal is written last, so that record was complete.
+    fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+        let bytes = self
+            .scanner
+            .peek(at, self.scan.config.max_message_size + MOST_BESIDE_BODY)?;
+        let len = memchr::memmem::find(bytes, SEAL_NAME).map(|start| start + SEAL_LEN);
+        let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
+        Ok(len.filter(is_complete).map(|len| at + len as i64))
+    }
+
+    /// Moves the scanner behind a damaged record that states its size. Returns false if the log ends at it.
+    pub(super) fn pass_over(&mut self, damage: Suspect) -> Result<bool, StoreError> {
+        if let Ok(record) = RecordRef::parse_slice(&damage.bytes)
+            && damage.is_complete()
+        {
+            self.derived.see_damaged(&record);
+        }
+        let Range { start, end } = damage.range.place();
+        // If its lengths do not add up, its size may be wrong and still lead to a record.
+        let is_size_doubtful = damage.bytes.is_empty() && start < self.durable;
+        if is_size_doubtful || !self.may_begin_at(end, start)? {
+            return self.search_on(damage);
+        }
+        self.scanner.seek(end);
+        self.suspects.push(damage);
+        Ok(true)
+    }
+
+    /// Whether a record or an end mark seems to start at `at`, in the file that contains `before`. Checks only its
+    /// head.
+    fn may_begin_at(&mut self, at: i64, before: i64) -> Result<bool, StoreError> {
+        let file_end =
+            self.scan.file_start(before) + self.scan.config.mapped_file_size_commit_log as i64;
+        if at + BLANK_LEN as i64 > file_end {
+            return Ok(false);
+        }
+        let head = self.scanner.peek(at, PHYSICAL_OFFSET_AT + 8)?;
+        let word = |from: usize| {
+            head.get(from..)
+                .and_then(|rest| rest.first_chunk())
+                .map(|word| i32::from_be_bytes(*word))
+        };
+        let own = head
+            .get(PHYSICAL_OFFSET_AT..)
+            .and_then(|rest| rest.first_chunk())
+            .map(|own| i64::from_be_bytes(*own));
+        Ok(match (word(TOTAL_SIZE_AT), word(MAGIC_AT)) {
+            (Some(size), Some(MAGIC_BLANK)) => i64::from(size) == file_end - at,
+            (Some(size), Some(MAGIC_V1 | MAGIC_V2)) => {
+                own == Some(at) && size >= MIN_RECORD_LEN as i32 && at + i64::from(size) <= file_end
+            }
+            _ => false,
+        })
+    }
+
+    /// After damage, moves the scanner to the next whole record. Returns false if the log ends here.
+    pub(super) fn search_on(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
+        let at = damage.range.from.get();
+        if at >= self.durable {
+            return Ok(false);
+        }
+        let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
+        let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
+        let queued_in = |range| self.derived.record_starts(range);
+        let Some(next) = self
+            .search
+            .end_of_hole(at, self.durable, is_current, queued_in)?
+        else {
+            return Ok(false);
+        };
+        damage.range.to = PhysicalOffset(next);
+        self.suspects.push(damage);
+        self.scanner.seek(next);
+        Ok(true)
+    }
+
+    /// The end of the last record from the damage at `from` on that was written completely. An imitation in a body may count: it
+    /// only causes a copy or an alarm.
+    pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
+        let longest_gap = CUT_LOOK + self.scan.config.max_message_size as i64;
+        let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
+        let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
+        let (mut at, mut end) = (from + 1, None);
+        while let Some(record) = self.search.next_record(at..at + longest_gap, is_current)? {
+            (at, end) = (record.end, Some(record.end));
+        }
+        if end.is_some() || self.has_met_tail {
+            return Ok(end);
+        }
+        match self
+            .suspects
+            .first()
+            .filter(|first| !first.bytes.is_empty())
+        {
+            Some(damaged) => Ok(damaged.is_complete().then_some(damaged.range.to.get())),
+            None => self.end_of_next_seal(from),
+        }
+    }
+
+    /// Whether there is anything but zeros after the end. Searches only a few megabytes.
+    pub(super) fn anything_at(&mut self, end: i64) -> Result<bool, StoreError> {
+        let is_blank = |head: &[u8]| {
+            head.get(MAGIC_AT..).and_then(|rest| rest.first_chunk())
+                == Some(&MAGIC_BLANK.to_be_bytes())
+        };
+        // An end mark with nothing after it is no loss.
+        if is_blank(self.scanner.peek(end, BLANK_LEN)?) {
+            let next =
+                self.scan.file_start(end) + self.scan.config.mapped_file_size_commit_log as i64;
+            return Ok(self
+                .scanner
+                .peek(next, 1 << 16)?
+                .iter()
+                .any(|byte| *byte != 0));
+        }
+        let mut at = end;
+        while at < end + CUT_LOOK {
+            let bytes = self.scanner.peek(at, 1 << 16)?;
+            if bytes.iter().any(|byte| *byte != 0) {
+                return Ok(true);
+            }
+            if bytes.is_empty() {
+                break;
+            }
+            at += bytes.len() as i64;
+        }
+        Ok(false)
+    }
+}
+
+/// Called when a whole record was found: the damaged parts before it are in the middle of the log.
+pub(super) fn confirm(
+    suspects: &mut Vec<Suspect>,
+    damaged: &mut Vec<DamagedRange>,
+    queues: &mut QueueOffsets,
+    dispatch: bool,
+    derived: &mut dyn Derived,
+) -> Result<(), StoreError> {
+    for suspect in suspects.drain(..) {
+        tracing::error!(
+            from = suspect.range.from.get(),
+            to = suspect.range.to.get(),
+            reason = %suspect.range.reason,
+            "damaged part of the commit log: never served"
+        );
+        // For a deleted topic, not even the queue offset is kept.
+        if suspect.range.record.is_some()
+            && let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
+            && !derived.is_deleted(&record)
+        {
+            if dispatch {
+                derived.accept(&DispatchRecord::damaged(&record))?;
+            }
+            queues.count(&record);
+        }
+        damaged.push(suspect.range);
+    }
+    Ok(())
+}
