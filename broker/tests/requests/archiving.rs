@@ -102,7 +102,7 @@ impl Site {
     }
 }
 
-fn set_topic(topic: &str, attributes: &str) -> Command {
+pub(super) fn set_topic(topic: &str, attributes: &str) -> Command {
     super::limits::create(topic).with_ext("attributes", attributes)
 }
 

@@ -3,10 +3,13 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
+use minimq_store::consume_queue::QueueEntry;
+use minimq_store::internal::lost_journal_end;
 use minimq_testkit::wait::until_async;
 
+use super::archiving::set_topic;
 use super::journal::done;
-use super::support::{Harness, WITH_METRICS, warnings};
+use super::support::{Harness, WITH_METRICS, send_request, warnings};
 use super::timers::Time;
 
 /// One entry in each file. A start reads only the last three files of a queue, so it leaves the first entries to their readers.
@@ -65,6 +68,46 @@ async fn a_damaged_entry_of_the_journal_loses_no_change() {
     let broker = with_damaged_entry(broker, JOURNAL_TOPIC, |entry| entry[11] ^= 1).await;
     assert!(broker.broker.topics.get("A").is_some());
     broker.create_topic("Later", 1).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_last_entry_of_the_journal_is_not_taken_for_a_lost_record() {
+    let broker = Harness::start(&[SHORT_FILES]).await;
+    broker.create_topic("T", 1).await;
+    broker.send("T", &[], "behind the journal").await;
+    let broker = broker
+        .restart_after(|config| {
+            let folder = config.join(format!("../consumequeue/{JOURNAL_TOPIC}/0"));
+            let files = std::fs::read_dir(folder).unwrap();
+            let last = files.map(|file| file.unwrap().path()).max().unwrap();
+            let mut entry = QueueEntry::decode(&std::fs::read(&last).unwrap().try_into().unwrap());
+            entry.size += 1;
+            std::fs::write(last, entry.encode()).unwrap();
+        })
+        .await;
+    assert_eq!(lost_journal_end(&broker.broker.store), None);
+    broker.create_topic("Later", 1).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeat_is_recognised_although_the_entry_of_the_first_copy_is_damaged() {
+    let mut broker = Harness::start(&[SHORT_FILES, "scrubBytesPerSecond=0"]).await;
+    done(&broker, set_topic("T", "+dedup.window=600")).await;
+    for key in ["first", "b", "c", "d", "e"] {
+        broker.send("T", &[("UNIQ_KEY", key)], "order").await;
+    }
+    let changes: [fn(&mut [u8]); 2] = [|entry| entry.fill(0), |entry| entry[11] -= 1];
+    for change in changes {
+        broker = with_damaged_entry(broker, "T", change).await;
+        let repeat = until_async("the window", async || {
+            let request = send_request("T", &[("UNIQ_KEY", "first")], "order");
+            Some(broker.call(request).await).filter(|answer| answer.code == 0)
+        })
+        .await;
+        assert_eq!(repeat.ext.get("queueOffset"), Some("0"));
+    }
     broker.stop().await;
 }
 

@@ -68,11 +68,6 @@ impl Derived for DerivedData<'_> {
         let dispatched = ours.map(|(flushed, dispatched)| flushed.min(dispatched));
         let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
         let without_queues = self.queues.load(clean, trusted)?;
-        self.last_stop = LastStop {
-            flushed: checkpoint.flushed_offset.unwrap_or(0),
-            journal_end: self.journal_end()?.filter(|_| !self.is_cutting),
-            unreadable: None,
-        };
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(clean)? => {
                 self.deletions = self.queues.deletions(checkpoint);
@@ -84,6 +79,12 @@ impl Derived for DerivedData<'_> {
             }
             _ => {}
         }
+        // Only now is a damaged queue dropped, whose last entry would tell of a record that never was.
+        self.last_stop = LastStop {
+            flushed: checkpoint.flushed_offset.unwrap_or(0),
+            journal_end: self.journal_end()?.filter(|_| !self.is_cutting),
+            unreadable: None,
+        };
         self.index.load(clean, checkpoint.index_timestamp)
     }
 
