@@ -267,7 +267,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
     log.append_blocking(&batch, &mut outcomes);
     assert!(outcomes.iter().all(|outcome| matches!(
         outcome,
-        Err(AppendError::LargerThanFile { len: 18_672, .. })
+        Err(AppendError::LargerThanFile { len: 18_552, .. })
     )));
 }
 

@@ -275,7 +275,7 @@ impl Appender {
             else {
                 break;
             };
-            let len: usize = unit_prepared.iter().map(|prepared| prepared.len).sum();
+            let len = fit_into_file(unit_prepared, self.log.file_size() as usize);
             let full = stored + unit > HOLD_MESSAGES || bytes + len > HOLD_BYTES;
             // All messages stored under one lock must be in the same file.
             if stored > 0 && (full || !state.fits(len)) {
@@ -563,6 +563,17 @@ enum Placed {
     Stored,
     Refused,
     NoRoom,
+}
+
+/// Returns the bytes of messages that are stored together. A batch that fits into a file only without seals does without them.
+fn fit_into_file(unit: &mut [Prepared], file_size: usize) -> usize {
+    let len = |unit: &[Prepared]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
+    if len(unit) + BLANK_LEN > file_size {
+        for prepared in unit.iter_mut() {
+            prepared.len -= std::mem::take(&mut prepared.seal_len);
+        }
+    }
+    len(unit)
 }
 
 /// Number of messages at the front that must be stored together: one, or a whole batch.
