@@ -31,7 +31,9 @@ fn damage(run: &Run) -> Value {
     );
     let answer: Value = serde_json::from_str(&run.out).unwrap();
     assert_eq!(answer["damaged"].as_array().unwrap().len(), 1);
-    answer["damaged"][0].clone()
+    let range = &answer["damaged"][0];
+    assert!(range["from"].as_i64().unwrap() < range["to"].as_i64().unwrap());
+    range.clone()
 }
 
 #[test]

@@ -25,6 +25,8 @@ struct Book {
 
 /// Fields that only other tests print, or only brokers and clients of RocketMQ.
 const ELSEWHERE: &[&str] = &[
+    "backup/0: .damaged[]",
+    "restore/0: .damaged[]",
     "aclList/",
     "cleanBrokerMetadata/",
     "clusterDiagnose/0: .findings[].message",
