@@ -1,16 +1,55 @@
-//! A disk damages a record of one member. That member must get it back, and must never let a reader skip it.
+//! A disk damages a file of one member. That member must get its content back, and must never let a reader skip a record.
 
+use std::path::Path;
+
+use fastrand::Rng;
 use minimq_protocol::message::{Verdict, VerifyBody, check};
-use minimq_store::PhysicalOffset;
+use minimq_store::io::{Disk, SimulatedDisk};
+use minimq_store::{Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, internal};
 
 use crate::log::journal::is_journal_record;
 use crate::services::Broker;
 
+/// The files are small, and so are their blocks.
+const BLOCK: usize = 512;
+
+/// What a disk does to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Harm {
+    FlipBit,
+    ZeroBlock,
+    Truncate,
+    Delete,
+}
+
+impl Harm {
+    pub(super) const ALL: [Self; 4] =
+        [Self::FlipBit, Self::ZeroBlock, Self::Truncate, Self::Delete];
+
+    /// Strikes the used part of a file, and returns where.
+    pub(super) fn strike(self, disk: &SimulatedDisk, path: &Path, rng: &mut Rng) -> Option<usize> {
+        let mut bytes = disk.content(path)?;
+        let at = rng.usize(..=bytes.iter().rposition(|byte| *byte != 0)?);
+        match self {
+            Self::FlipBit => bytes[at] ^= 1 << rng.u8(..8),
+            Self::ZeroBlock => bytes.chunks_mut(BLOCK).nth(at / BLOCK)?.fill(0),
+            Self::Truncate => bytes.truncate(at),
+            Self::Delete => return disk.remove_file(path).ok().map(|()| 0),
+        }
+        disk.put(path, bytes);
+        Some(at)
+    }
+}
+
 /// A record that may be damaged.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Victim {
     pub(super) at: i64,
     len: usize,
+    checksum: u32,
+    topic: String,
+    queue_id: i32,
+    queue_offset: QueueOffset,
     /// The log offset of a byte of its body.
     pub(super) body: u64,
     pub(super) is_of_journal: bool,
@@ -26,6 +65,10 @@ impl Victim {
                 victims.push(Self {
                     at: record.physical_offset(),
                     len: record.size(),
+                    checksum: crc32fast::hash(record.raw()),
+                    topic: record.topic().to_owned(),
+                    queue_id: record.queue_id(),
+                    queue_offset: QueueOffset(record.queue_offset()),
                     body: base + (std::ptr::from_ref(byte).addr() - file.as_ptr().addr()) as u64,
                     is_of_journal: is_journal_record(&record),
                 });
@@ -37,16 +80,53 @@ impl Victim {
 
     /// Reads the record as a consumer would. Returns whether the consumer need not wait for it any longer.
     pub(super) fn is_settled_at(&self, broker: &Broker, expired_below: i64) -> bool {
-        if broker.log.refuse_while_damaged().is_err() || broker.log.end() <= self.at {
+        let store = &broker.store;
+        if broker.log.refuse_while_damaged().is_err()
+            || store.hides_messages()
+            || store.dispatcher().position().get() <= self.at
+        {
             return false;
         }
-        let place = (PhysicalOffset(self.at), self.len);
-        let Ok(records) = broker.store.reader().records(&[place]) else {
+        if self.at < expired_below {
+            return true;
+        }
+        let Ok(by_place) = store
+            .reader()
+            .records(&[(PhysicalOffset(self.at), self.len)])
+        else {
             return false;
         };
-        assert!(
-            records[0].is_some() || self.at < expired_below,
-            "a reader skips {self:?}"
+        let checksum = |record: &bytes::Bytes| crc32fast::hash(record);
+        assert_eq!(
+            by_place[0].as_ref().map(checksum),
+            Some(self.checksum),
+            "the log lacks {self:?}"
+        );
+
+        let mut deletions = store.queues().deleted_topics().into_iter();
+        let is_deleted = deletions.any(|(topic, below)| *topic == *self.topic && self.at < below);
+        if is_deleted || self.at < internal::floor(store, &self.topic) {
+            return true;
+        }
+        let request = GetRequest {
+            topic: &self.topic,
+            queue_id: self.queue_id,
+            offset: self.queue_offset,
+            max_count: 1,
+            max_bytes: usize::MAX,
+        };
+        let mut by_queue = Vec::new();
+        if store
+            .reader()
+            .get(&request, &mut NoFilter, Blocking::Allowed, &mut by_queue)
+            .is_err()
+        {
+            return false;
+        }
+        assert_eq!(
+            by_queue.first().map(checksum),
+            Some(self.checksum),
+            "its queue lacks {self:?}"
         );
         true
     }

@@ -3,7 +3,7 @@
 use minimq_archive::Condition;
 use minimq_store::io::Disk;
 
-use super::damage::Victim;
+use super::damage::{Harm, Victim};
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
 use super::scenario::Roles;
@@ -45,6 +45,22 @@ pub(super) const OF_ELECTIONS: [Fault; 4] = [isolate_master, isolate_master, sus
 /// These keep every log whole.
 pub(super) const RESTARTS: [Fault; 2] = [kill, hand_over];
 
+/// The folders and files of a store that a disk damages, by their frequency.
+const KINDS_OF_FILES: [&str; 12] = [
+    "commitlog",
+    "commitlog",
+    "commitlog",
+    "commitlog",
+    "consumequeue",
+    "consumequeue",
+    "consumequeue",
+    "index",
+    "checkpoint",
+    "queues",
+    "abort",
+    "epochs",
+];
+
 /// Clocks differ by at most twice this, ms. A consumer relies on its lock for half of its life, so the difference must be below 30 s.
 const MOST_SKEW_MS: i64 = 12_000;
 /// A smaller disk may hold nothing but waiting messages.
@@ -77,7 +93,7 @@ impl Set {
         let is_intact = |host: &Host| {
             host.is_up()
                 && host.stall.is_none()
-                && host.damaged_message.is_none()
+                && host.endangered.is_empty()
                 && host.broker().log.refuse_while_damaged().is_ok()
                 && host
                     .broker()
@@ -245,27 +261,43 @@ fn damage_record(set: &mut Set) {
     }
 }
 
-/// The same for a confirmed message in any file. The next start finds it only in the last files.
-pub(super) fn damage_message(set: &mut Set) {
+/// Kills a broker, and harms any file of its store.
+pub(super) fn damage_file(set: &mut Set) {
     let Some(id) = set.victim_with_two_copies() else {
         return;
     };
     let host = &mut set.hosts[id];
-    let Some((path, base, _)) = set.rng.choice(host.broker().store.log().file_list()) else {
+    let harm = set.rng.choice(Harm::ALL).unwrap();
+    let kind = host.root().join(set.rng.choice(KINDS_OF_FILES).unwrap());
+    let log_files = host.broker().store.log().file_list();
+    let mut paths = host.disk.paths();
+    paths.retain(|path| path.starts_with(&kind));
+    // Nothing tells the loss of the oldest file from retention.
+    paths.retain(|path| harm != Harm::Delete || *path != log_files[0].0);
+    let Some(path) = set.rng.choice(paths).filter(|_| !host.has_small_disk) else {
         return;
     };
-    host.kill();
-    let mut victims = Victim::all_in(&host.disk.content(&path).unwrap(), base.get() as u64);
-    victims.retain(|victim| !victim.is_of_journal && victim.at < set.audit.position());
-    let last = victims.last().filter(|_| set.rng.bool());
-    if let Some(&victim) = last.or(set.rng.choice(&victims)) {
-        host.damage_log(victim.body);
-        host.damaged_message = Some(victim);
-        set.note(format!(
-            "{id} is killed, and its message at {} is damaged",
-            victim.at
-        ));
+    // Nothing tells that records have vanished without a trace before the checkpoint has named them.
+    if harm != Harm::FlipBit {
+        host.flush();
     }
+    host.kill();
+    for (file, base, _) in log_files {
+        let victims = Victim::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
+        let confirmed = victims
+            .into_iter()
+            .filter(|victim| victim.at < set.audit.position());
+        host.endangered.extend(confirmed);
+    }
+    let at = harm.strike(&host.disk, &path, &mut set.rng);
+    // A start refuses a damaged file `epochs`, and asks the operator to move it away.
+    if path.ends_with("epochs") {
+        host.disk.remove_file(&path).unwrap();
+    }
+    let file = path.strip_prefix(host.root()).unwrap().display();
+    set.note(format!(
+        "{id} is killed, and {file} suffers {harm:?} at {at:?}"
+    ));
 }
 
 fn set_clock(set: &mut Set) {

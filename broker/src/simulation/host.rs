@@ -73,8 +73,8 @@ pub(super) struct Host {
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
     pub(super) has_small_disk: bool,
-    /// A message that its disk has damaged, until it can be read again.
-    pub(super) damaged_message: Option<Victim>,
+    /// The confirmed records that were not read again since the disk damaged a file.
+    pub(super) endangered: Vec<Victim>,
     clock: Clock,
     pub(super) time: ManualTime,
     /// How far its clock is ahead.
@@ -117,7 +117,7 @@ impl Host {
             scenario,
             archive,
             has_small_disk: false,
-            damaged_message: None,
+            endangered: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
             clock,
@@ -368,8 +368,8 @@ impl Host {
             }
         });
         let expired_below = self.model.get().expiry.log_offset;
-        self.damaged_message
-            .take_if(|victim| victim.is_settled_at(broker, expired_below));
+        self.endangered
+            .retain(|victim| !victim.is_settled_at(broker, expired_below));
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
             self.model

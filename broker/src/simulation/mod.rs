@@ -8,7 +8,7 @@
 //! | `world`, `set`, `host` | the course of a run, one broker set, and one broker with its own clock, disk and runtime |
 //! | `network`, `catalog_server`, `filter_server` | what brokers and clients reach |
 //! | `actors`, `client` | the work, and the connections over which it is done |
-//! | `faults`, `damage` | what goes wrong, and the records that a disk damages |
+//! | `faults`, `damage` | what goes wrong, and the files that a disk damages |
 //! | `model` | what is right, by what the actors did and were answered |
 //! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
 //! | `cluster` | another course of a run, for two sets with one catalog |

@@ -63,14 +63,14 @@ impl World {
         self.sets[set].check_snapshot();
     }
 
-    /// Another course, for one elected set whose disks often damage a message.
+    /// Another course, for one elected set whose disks often damage a file.
     pub(super) fn run_with_damage(mut self) {
         let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
             .find(|all| matches!(all[..], [only] if only.roles == Roles::Elected));
-        self.work_among_faults(scenarios.unwrap(), &[faults::damage_message as Fault; 6]);
+        self.work_among_faults(scenarios.unwrap(), &[faults::damage_file as Fault; 6]);
         self.repeat(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
-            let victim = hosts.find_map(|host| host.damaged_message)?;
+            let victim = hosts.find_map(|host| host.endangered.first())?;
             Some(format!("{victim:?} is never repaired"))
         });
     }
