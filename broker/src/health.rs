@@ -7,7 +7,7 @@ use minimq_protocol::internal::health::Impact::{self, Degraded, NotReady, Warnin
 use minimq_protocol::internal::health::{Problem, ProblemKind as Kind, ProblemList};
 use minimq_protocol::perm;
 use minimq_store::Shut;
-use minimq_store::internal::{disk_warning, stranded_records};
+use minimq_store::internal::{deleted_log_file, disk_warning, stranded_records};
 
 use crate::base::name_servers_of;
 use crate::ha::rival_text;
@@ -86,6 +86,7 @@ impl Broker {
             (Kind::Filters, self.filters.trouble()),
             (Kind::Archive, self.archive_reads.cache_shortage()),
             (Kind::Access, self.replication.users_warning()),
+            (Kind::Store, deleted_log_file(&self.store)),
             (Kind::Store, stranded_records(&self.store)),
         ] {
             problems.add(Degraded, kind, reason);

@@ -118,7 +118,7 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
 
 fn still_compiling(command: &Command) -> Command {
     Command::response_to(command, STILL_COMPILING)
-        .with_remark("the filter server is still compiling the module; try again".to_owned())
+        .with_remark("the filter server is still compiling the module; try again")
 }
 
 async fn judge(state: &State, command: &Command) -> Result<Command, String> {

@@ -10,7 +10,9 @@ pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, n
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};
 pub use crate::read::sparse::sparse_records;
-pub use crate::repair::check::{check_reports, find_damage, give_up, repair, salvage};
+pub use crate::repair::check::{
+    check_reports, deleted_log_file, find_damage, give_up, repair, salvage,
+};
 pub use crate::repair::end::{IncompleteWrite, undo_unused_epoch};
 pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::retention::cleaner::FileAges;

@@ -665,3 +665,26 @@ async fn a_lone_broker_reports_a_read_error_and_gives_nothing_up_because_it_may_
     assert_eq!(consume(&broker).await, ALL);
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_waits_for_a_recent_record_that_is_missing_in_memory() {
+    let set = Set::start().await;
+    overwrite(set.master.folder.path(), set.places[1].start, &[0; 100]);
+    assert_eq!(consume(&set.master).await, ALL);
+    set.slave.stop().await;
+    set.master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_names_a_log_file_that_was_deleted_while_the_broker_runs() {
+    let set = Set::start().await;
+    std::fs::remove_file(log_file(set.slave.folder.path(), 0)).unwrap();
+    until_async("the report", async || {
+        trouble(&set.slave)
+            .await
+            .is_some_and(|text| text.contains("was deleted"))
+    })
+    .await;
+    set.slave.stop().await;
+    set.master.stop().await;
+}

@@ -12,6 +12,7 @@ use super::blocks::{BLOCK_LEN, Span};
 use super::pool::BUFFER_LEN;
 use crate::commit_log::scanner::fault_of;
 use crate::consume_queue::{Blocking, ReadError};
+use crate::damage::list::DamageState;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::prefetch::prefetch;
@@ -136,10 +137,13 @@ impl Reader {
         following: impl Iterator<Item = Place>,
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
-        if self.damage.contains(PhysicalOffset(at)) {
-            return Ok(None);
-        }
         let hot = self.log.is_hot(PhysicalOffset(at));
+        match self.damage.state_at(PhysicalOffset(at)) {
+            None => {}
+            // It is read again and checked, because a read error may have passed.
+            Some(DamageState::Waiting) if !hot => {}
+            Some(_) => return Ok(None),
+        }
         if !span.contains(at, len) {
             // The length may come from a damaged entry, so it must be limited before memory is allocated.
             let room = self.log.next_file_start(PhysicalOffset(at)).get() - at;
@@ -160,8 +164,8 @@ impl Reader {
     /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.
     pub(super) fn may_skip(&self, at: i64) -> Result<(), StoreError> {
         let place = PhysicalOffset(at);
-        let is_on_disk = self.log.file_at(at).is_some() && !self.log.is_hot(place);
-        if !is_on_disk || self.damage.contains(place) {
+        let is_in_log = self.log.file_at(at).is_some() && place < self.log.max_offset();
+        if !is_in_log || self.damage.contains(place) {
             return Ok(());
         }
         self.damage.report(at)

@@ -1,6 +1,7 @@
 //! Damage in the log of an open store. A start checks only the last files, and a disk can lose data at any time.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -179,4 +180,24 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
         }
     }
     damage.save()
+}
+
+/// What an operator has to know if somebody has deleted a file of the open log. The store reads and writes it until it is closed.
+#[must_use]
+pub fn deleted_log_file(store: &Store) -> Option<String> {
+    let log = store.log();
+    let is_missing = |path: &Path| !log.disk.exists(path);
+    let (path, start, end) = log
+        .file_list()
+        .into_iter()
+        .rfind(|(path, ..)| is_missing(path))?;
+    // The cleaner deletes the oldest file just before it takes it off the list.
+    let may_have_expired = start <= log.min_offset() && end <= log.max_offset();
+    (!may_have_expired).then(|| {
+        format!(
+            "{} was deleted, and this broker has its messages only until it stops. Restart it if another member of its set is in \
+             sync. Otherwise stop the producers, run `mqadmin backup`, and restore that",
+            path.display()
+        )
+    })
 }
