@@ -283,7 +283,7 @@ pub enum Error {
 fn with_own_link(remark: &str) -> String {
     match remark.split_once("\nSee http://rocketmq.apache.org/docs/faq/ for further details.") {
         Some((before, after)) => format!(
-            "{}; see docs/first-hour.md of mini-MQ{after}",
+            "{}; see docs/reference/errors.md of mini-MQ{after}",
             before.trim_end_matches([' ', ',', '!'])
         ),
         None => remark.to_owned(),

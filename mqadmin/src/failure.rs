@@ -143,7 +143,7 @@ impl Failure {
             Self::Catalog(refusal) => match refusal.reason {
                 Reason::Denied => remedy(Cause::AccountDenied),
                 Reason::Unsupported => Some(
-                    "docs/catalog.md has the keys of a lone name server; `minimq` takes --catalog",
+                    "docs/operate/scale.md has the keys of a lone name server; `minimq` takes --catalog",
                 ),
                 _ => None,
             },

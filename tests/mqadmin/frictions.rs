@@ -74,7 +74,7 @@ fn an_error_says_its_code_once_and_names_our_own_page() {
     let said = lab.fails("updateNamesrvConfig -k kvConfigPath -v x", 3);
     assert_eq!(said.to_lowercase().matches("code").count(), 1, "{said}");
     let said = lab.fails("topicRoute -t NoSuchTopic", 5);
-    let page = "docs/first-hour.md";
+    let page = "docs/reference/errors.md";
     assert!(
         said.contains(page) && !said.contains("apache.org"),
         "{said}"

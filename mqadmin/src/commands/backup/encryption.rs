@@ -1,4 +1,4 @@
-//! Encrypts with a passphrase: scrypt makes the key for ChaCha20-Poly1305. `docs/backup.md` has the format.
+//! Encrypts with a passphrase: scrypt makes the key for ChaCha20-Poly1305. `docs/internals/backup-format.md` has the format.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};

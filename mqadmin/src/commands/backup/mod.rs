@@ -1,4 +1,4 @@
-//! Backs a running broker up, and makes a store of the backup. `docs/backup.md` describes its files.
+//! Backs a running broker up, and makes a store of the backup. `docs/internals/backup-format.md` describes its files.
 
 mod encryption;
 mod files;

@@ -1,4 +1,4 @@
-//! Changes the queues and sets of topics without breaking their order, and empties sets. `docs/scaling.md` has the steps.
+//! Changes the queues and sets of topics without breaking their order, and empties sets. `docs/operate/scale.md` has the steps.
 //!
 //! Each step is stored in the catalog before it takes effect, and may be repeated. Brokers only obey the entries.
 
