@@ -88,11 +88,11 @@ fn every_key_is_known_and_keys_without_effect_cause_a_message() {
 fn the_page_of_keys_equals_the_output_of_help_keys() {
     let home = tempfile::tempdir().unwrap();
     let output = mqbroker(home.path(), &["--help-keys"]);
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/broker-keys.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/broker-keys.md");
     let page = std::fs::read_to_string(page).unwrap();
     assert!(
         page.ends_with(text(&output.stdout)),
-        "put the output of `mqbroker --help-keys` below the introduction of docs/broker-keys.md"
+        "put the output of `mqbroker --help-keys` below the introduction of docs/reference/broker-keys.md"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Mistakes of new users: docs/first-hour.md lists them with their error messages. This test makes each mistake, and compares the message
+//! Mistakes of new users: docs/reference/errors.md lists them with their error messages. This test makes each mistake, and compares the message
 //! with the page.
 
 use std::collections::BTreeMap;
@@ -71,15 +71,16 @@ impl Promise {
 }
 
 fn page() -> BTreeMap<String, Promise> {
-    let text = include_str!("../docs/first-hour.md");
+    let text = include_str!("../docs/reference/errors.md");
     let rows = text.lines().filter(|line| line.starts_with("| "));
     rows.skip(1)
         .map(|row| {
             let cells: Vec<&str> = row.split(" | ").collect();
-            assert_eq!(cells.len(), 4, "{row}");
+            assert_eq!(cells.len(), 3, "{row}");
             // The texts between backticks.
-            let sentences = cells[2].split('`').skip(1).step_by(2).map(str::to_owned);
-            let id = cells[0].trim_start_matches("| ").to_owned();
+            let sentences = cells[1].split('`').skip(1).step_by(2).map(str::to_owned);
+            let (_, comment) = row.split_once("<!-- ").expect("a row names its case");
+            let id = comment.trim_end_matches(" --> |").to_owned();
             (id, Promise(sentences.collect()))
         })
         .collect()

@@ -1,13 +1,14 @@
-//! Tests the code in the documentation. Shell blocks are run unchanged. Rust blocks must also be in this file, where they are run, and Java
+//! Tests the code in the documentation. Blocks marked `sh` are run unchanged. Rust blocks must also be in this file, where they are run, and Java
 //! blocks in the programs of tests/interop. All links must lead to existing files and headings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::time::Duration;
 
-use minimq_client::{Client, Filter, Message, StartFrom};
+use minimq_client::{Client, Filter, Message, Outcome, StartFrom, TransactionState};
 use minimq_common::acl::Permission;
 use minimq_common::acl::internal::{Ask, Plain, Right, TABLE};
+use minimq_testkit::wait::Within;
 use minimq_testkit::{alone, ports};
 
 /// The code blocks of a page in one language.
@@ -43,17 +44,23 @@ fn stands_in(block: &str, source: &str) -> bool {
 #[test]
 fn rust_and_java_blocks_are_those_that_are_run() {
     let here = page("tests/readme.rs");
-    let blocks_here = ["docs/first-steps.md", "docs/sql-filters.md"]
-        .map(|name| blocks(&page(name), "rust"))
-        .concat();
-    assert_eq!(blocks_here.len(), 6);
+    let blocks_here = [
+        "start/quick-start",
+        "develop/produce",
+        "develop/consume",
+        "develop/filter",
+        "develop/clients",
+    ]
+    .map(|name| blocks(&page(&format!("docs/{name}.md")), "rust"))
+    .concat();
+    assert_eq!(blocks_here.len(), 12);
     for block in blocks_here {
         // Only the address differs.
         let block = block.replace("\"127.0.0.1:9876\"", "name_server");
         assert!(stands_in(&block, &here), "not run here:\n{block}");
     }
     let java = page("tests/interop/java/src/main/java/minimq/interop/Basic.java");
-    let blocks_java = blocks(&page("docs/first-steps.md"), "java");
+    let blocks_java = blocks(&page("docs/develop/clients.md"), "java");
     assert_eq!(blocks_java.len(), 1);
     for block in blocks_java {
         let block = block.replace("\"127.0.0.1:9876\"", "c.namesrv");
@@ -170,6 +177,109 @@ async fn the_rust_block_of_sql_filters_gets_only_the_match()
     Ok(())
 }
 
+async fn store_payment() -> TransactionState {
+    TransactionState::Commit
+}
+
+async fn look_up_payment(_order: &[u8]) -> TransactionState {
+    TransactionState::Commit
+}
+
+async fn send_in_each_way(client: &Client) -> minimq_client::Result<()> {
+    let producer = client.producer("shop").build().await?;
+    let order = Message::new("Orders", r#"{"total":250}"#)
+        .tag("Paid")
+        .key("order-17")
+        .property("region", "EU");
+    let receipt = producer.send(order).await?;
+    println!("stored as {}", receipt.id);
+
+    for step in ["created", "paid", "shipped"] {
+        producer
+            .send_in_group("order-17", Message::new("Orders", step))
+            .await?;
+    }
+
+    let cancellation =
+        Message::new("Orders", "cancel order-17").deliver_after(Duration::from_secs(30 * 60));
+    let receipt = producer.send(cancellation).await?;
+    // When the payment arrives:
+    if let Some(handle) = receipt.recall_handle() {
+        producer.recall(handle).await?;
+    }
+    assert!(receipt.recall_handle().is_some());
+
+    let payments = client
+        .producer("payments")
+        .transaction_checker(|message| async move { look_up_payment(message.body()).await })
+        .build()
+        .await?;
+    let paid = Message::new("Orders", "order-17 is paid");
+    payments
+        .send_in_transaction(paid, |_| async { store_payment().await })
+        .await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_handler_of_the_manual_gets_what_its_producer_sends()
+-> Result<(), Box<dyn std::error::Error>> {
+    static BILLED: std::sync::Mutex<Vec<Vec<u8>>> = std::sync::Mutex::new(Vec::new());
+    async fn bill(order: &[u8]) -> Result<(), String> {
+        BILLED.lock().unwrap().push(order.to_vec());
+        Ok(())
+    }
+
+    let cluster = minimq::Cluster::builder().start().await?;
+    let client = Client::connect(cluster.name_server()).await?;
+    send_in_each_way(&client).await?;
+    let billing = client
+        .push_consumer("billing")
+        .subscribe("Orders", Filter::tags("Paid"))
+        .start_from(StartFrom::Beginning)
+        .try_run(|order| async move { bill(order.body()).await.map(|()| Outcome::Done) })
+        .await?;
+    billing.ready().await?;
+    let is_billed = async || *BILLED.lock().unwrap() == [br#"{"total":250}"#];
+    let billed = Within(Duration::from_secs(60))
+        .attempt_async(is_billed)
+        .await;
+    assert!(billed.is_some(), "{BILLED:?}");
+    client.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_receiver_of_the_manual_gets_a_message() -> Result<(), Box<dyn std::error::Error>> {
+    let cluster = minimq::Cluster::builder().start().await?;
+    let client = Client::connect(cluster.name_server()).await?;
+    let producer = client.producer("uploaders").build().await?;
+    let picture = || Message::new("Uploads", "picture");
+    producer.send(picture()).await?;
+    // The group is new, and may start behind any message that is sent before it.
+    let uploads = tokio::spawn(async move { while producer.send(picture()).await.is_ok() {} });
+    let mut made = 0;
+    let mut make_thumbnail = |_picture: &[u8]| {
+        made += 1;
+        Ok::<(), String>(())
+    };
+    let receiver = client
+        .receiver("thumbnails")
+        .subscribe("Uploads", "*")
+        .start()
+        .await?;
+    for message in receiver.receive(10, Duration::from_secs(20)).await? {
+        match make_thumbnail(message.body()) {
+            Ok(()) => message.ack().await?,
+            Err(_) => message.retry_after(Duration::from_secs(60)).await?,
+        }
+    }
+    uploads.abort();
+    assert!(made > 0);
+    client.shutdown().await;
+    Ok(())
+}
+
 /// Replaces `cargo` by a program that does nothing, since everything is built. Waits until started servers are ready.
 const PRELUDE: &str = r#"
 set -euo pipefail
@@ -198,9 +308,9 @@ cargo() {
 }
 "#;
 
-/// Creates a folder as the pages expect it, with `conf` and the programs of one profile. Ports are replaced by free ones.
-fn checkout(folder: &Path, profile: &str, ports: &dyn Fn(&str) -> String) {
-    let programs = folder.join("target").join(profile);
+/// Creates a folder as the pages expect it, with `conf` and the programs. Ports are replaced by free ones.
+fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
+    let programs = folder.join("target/debug");
     std::fs::create_dir_all(&programs).unwrap();
     std::fs::create_dir_all(folder.join("conf")).unwrap();
     std::fs::create_dir_all(folder.join("logs")).unwrap();
@@ -237,41 +347,80 @@ fn checkout(folder: &Path, profile: &str, ports: &dyn Fn(&str) -> String) {
 
 #[test]
 fn the_shell_blocks_of_the_readme_run() {
-    run_shell_blocks("README.md", "debug", "");
+    run_shell_blocks("README.md", "");
 }
 
 #[test]
-fn the_shell_blocks_of_the_first_steps_run() {
-    run_shell_blocks("docs/first-steps.md", "debug", "");
+fn the_chinese_readme_has_the_same_commands_links_and_figures() {
+    let facts = |name: &str| {
+        let text = page(name);
+        let code = [blocks(&text, "sh"), blocks(&text, "bash")].concat();
+        let without_comment = |line: &str| line.split(" #").next().unwrap().trim().to_owned();
+        let commands: Vec<_> = code.concat().lines().map(without_comment).collect();
+        let links: Vec<_> = links(&text)
+            .filter(|link| !link.starts_with("README"))
+            .map(str::to_owned)
+            .collect();
+        let mut figures: Vec<_> = text
+            .split(|letter: char| !letter.is_ascii_digit())
+            .filter(|digits| !digits.is_empty())
+            .map(str::to_owned)
+            .collect();
+        figures.sort();
+        (commands, links, figures)
+    };
+    let english = facts("README.md");
+    assert!(english.0.len() > 10, "{english:?}");
+    assert_eq!(facts("README.zh-CN.md"), english);
 }
 
 #[test]
-fn the_shell_blocks_of_the_page_on_running_run() {
-    run_shell_blocks("docs/running.md", "release", "");
+fn the_shell_blocks_of_the_quick_start_run() {
+    run_shell_blocks("docs/start/quick-start.md", "");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_producing_run() {
+    run_shell_blocks("docs/develop/produce.md", "cargo run\n");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_filters_run() {
+    run_shell_blocks("docs/develop/filter.md", "cargo run\n");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_separate_roles_run() {
+    run_shell_blocks("docs/operate/separate-roles.md", "");
 }
 
 #[test]
 fn the_shell_blocks_of_the_page_on_replication_run() {
-    run_shell_blocks("docs/replication.md", "release", "");
+    run_shell_blocks("docs/operate/replicate.md", "");
 }
 
 #[test]
-fn the_shell_blocks_of_the_page_on_security_run() {
-    run_shell_blocks("docs/security.md", "release", "");
+fn the_shell_blocks_of_the_page_on_retention_run() {
+    run_shell_blocks("docs/operate/retain.md", "cargo run\n");
 }
 
 #[test]
-fn the_shell_block_of_sql_filters_prints_only_the_match() {
-    run_shell_blocks("docs/sql-filters.md", "debug", "cargo run\n");
+fn the_shell_blocks_of_the_page_on_backups_run() {
+    run_shell_blocks("docs/operate/back-up.md", "cargo run\n");
 }
 
 #[test]
-fn the_shell_block_of_where_expressions_prints_only_the_match() {
-    run_shell_blocks("docs/where.md", "debug", "cargo run\n");
+fn the_shell_blocks_of_the_page_on_monitoring_run() {
+    run_shell_blocks("docs/operate/monitor.md", "cargo run\n");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_accounts_run() {
+    run_shell_blocks("docs/reference/accounts.md", "");
 }
 
 /// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just that.
-fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
+fn run_shell_blocks(name: &str, setup: &str) {
     let folder = tempfile::tempdir().unwrap();
     // `minimq` derives its brokers' ports from that of the name server.
     let base = ports::free(60);
@@ -282,9 +431,15 @@ fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
         }
         text.replace("Port=8081", &format!("Port={}", base + 40))
     };
-    checkout(folder.path(), profile, &ports);
+    checkout(folder.path(), &ports);
+    let commands = blocks(&page(name), "sh").concat();
+    assert!(!commands.is_empty(), "{name} has no shell blocks");
     let mut script = ports(PRELUDE) + setup;
-    for line in blocks(&page(name), "sh").concat().lines() {
+    // The first pages set the path themselves.
+    if !commands.contains("export PATH=") {
+        script.push_str("export PATH=$PWD/target/debug:$PATH\n");
+    }
+    for line in commands.lines() {
         match line.split_once("# prints only: ") {
             Some((command, text)) => {
                 script.push_str(&format!("{} | diff - <(echo '{text}')", ports(command)));
@@ -292,14 +447,8 @@ fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
             None => script.push_str(&ports(line)),
         }
         script.push('\n');
-        // The other pages are pasted at once, and wait by themselves.
-        if line.ends_with(" &")
-            && !["docs/running.md", "docs/replication.md", "docs/security.md"].contains(&name)
-        {
-            script.push_str("wait_ready\n");
-        }
     }
-    if name == "docs/security.md" {
+    if name == "docs/reference/accounts.md" {
         // No step needs the filter server or the proxy, but all four roles must have started.
         script.push_str(&"wait_ready\n".repeat(3 + usize::from(cfg!(feature = "proxy"))));
     }
@@ -336,7 +485,7 @@ fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
 #[test]
 fn the_keys_of_an_elected_set_work_behind_the_shipped_files() {
     let folder = tempfile::tempdir().unwrap();
-    let added = blocks(&page("docs/replication.md"), "properties");
+    let added = blocks(&page("docs/operate/replicate.md"), "properties");
     let programs = [
         ("namesrv", env!("CARGO_BIN_EXE_mqnamesrv")),
         ("broker", env!("CARGO_BIN_EXE_mqbroker")),
@@ -373,6 +522,11 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+fn links(page: &str) -> impl Iterator<Item = &str> {
+    let rests = page.split("](").skip(1);
+    rests.map(|rest| rest.split(')').next().unwrap())
+}
+
 /// The anchor that GitHub creates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = |c: char| c.is_alphanumeric() || c == '-' || c == '_' || c == ' ';
@@ -384,15 +538,11 @@ fn anchor(heading: &str) -> String {
 fn links_lead_to_files_and_headings_that_exist() {
     let mut all = Vec::new();
     pages(&root(), &mut all);
-    let mut links = 0;
+    let mut count = 0;
     for path in all {
         let text = std::fs::read_to_string(&path).unwrap();
-        for link in text.split("](").skip(1) {
-            let link = link.split(')').next().unwrap();
-            if link.contains("://") {
-                continue;
-            }
-            links += 1;
+        for link in links(&text).filter(|link| !link.contains("://")) {
+            count += 1;
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
             let target = match file {
                 "" => path.clone(),
@@ -413,7 +563,18 @@ fn links_lead_to_files_and_headings_that_exist() {
             );
         }
     }
-    assert!(links > 20, "{links} links");
+    assert!(count > 20, "{count} links");
+}
+
+#[test]
+fn the_table_of_contents_lists_every_page_of_the_manual() {
+    let manual = root().join("docs");
+    let mut all = Vec::new();
+    pages(&manual, &mut all);
+    let contents = page("docs/SUMMARY.md");
+    let listed: Vec<_> = links(&contents).map(|link| manual.join(link)).collect();
+    all.retain(|path| !listed.contains(path));
+    assert_eq!(all, [manual.join("SUMMARY.md")]);
 }
 
 #[test]
@@ -509,8 +670,11 @@ fn the_rights_table_is_that_of_the_code() {
             needs_text(row.asks)
         );
     }
-    let is_shown = page("docs/security.md").contains(&format!("---|\n{table}\n"));
-    assert!(is_shown, "copy this into docs/security.md:\n{table}");
+    let is_shown = page("docs/reference/rights.md").contains(&format!("---|\n{table}\n"));
+    assert!(
+        is_shown,
+        "copy this into docs/reference/rights.md:\n{table}"
+    );
 }
 
 /// The cells of each row of the tables that have this head.
@@ -524,7 +688,10 @@ fn rows<'p>(page: &'p str, head: &str) -> Vec<Vec<&'p str>> {
 
 #[test]
 fn the_limits_have_the_defaults_of_the_brokers_keys() {
-    let (limits, keys) = (page("docs/limits.md"), page("docs/broker-keys.md"));
+    let (limits, keys) = (
+        page("docs/reference/limits.md"),
+        page("docs/reference/broker-keys.md"),
+    );
     let mut with_key = rows(&limits, "| limit | default | key |");
     with_key.retain(|row| !row[2].is_empty());
     assert!(with_key.len() > 15, "{with_key:?}");

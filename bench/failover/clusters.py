@@ -30,7 +30,7 @@ class MiniMq:
             self.start_servers(machine, keys(masterAddress=f"{address(CLIENTS)}:10911") if has_balancer else [])
         if has_balancer:
             configuration = machines.folder / "haproxy.cfg"
-            configuration.write_text((ROOT / "docs/failover.md").read_text().split("```haproxy\n")[1].split("```")[0])
+            configuration.write_text((ROOT / "docs/operate/replicate.md").read_text().split("```haproxy\n")[1].split("```")[0])
             machines.start(CLIENTS, "haproxy", programs.parent / "balancers/usr/sbin/haproxy", "-db", "-f", configuration)
         wait_until("a whole set", self.is_whole)
         # With several queues, the messages of one would hide a pause of another.

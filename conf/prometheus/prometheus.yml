@@ -1,5 +1,5 @@
 # Prometheus for a cluster on one machine: promtool check config conf/prometheus/prometheus.yml
-# Each program needs metricsExporterType=PROM, and metricsPromExporterHost if Prometheus runs elsewhere; see docs/metrics.md.
+# Each program needs metricsExporterType=PROM, and metricsPromExporterHost if Prometheus runs elsewhere; see docs/reference/metrics.md.
 global:
   scrape_interval: 15s
 

@@ -2,7 +2,7 @@
 #
 #   PEERS=mq1,mq2,mq3 docker compose -f compose.node.yaml up --wait
 #
-# The folder `secrets` beside this file has cluster.key, and user 10001 must be able to read it. See docs/install.md.
+# The folder `secrets` beside this file has cluster.key, and user 10001 must be able to read it. See docs/start/install.md.
 name: minimq-node
 
 x-container: &container

@@ -1,4 +1,4 @@
-"""Starts an installation in each of the ways that docs/install.md describes. `check` runs this."""
+"""Starts an installation in each of the ways that docs/start/install.md describes. `check` runs this."""
 
 import argparse
 import os

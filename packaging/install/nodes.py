@@ -1,4 +1,4 @@
-"""Runs docs/nodes.md as it is typed, on three hosts and under load, and starts nodes as the shipped files do. `check nodes` runs this."""
+"""Runs docs/operate/deploy.md as it is typed, on three hosts and under load, and starts nodes as the shipped files do. `check nodes` runs this."""
 
 import argparse
 import os
@@ -21,7 +21,7 @@ import yaml
 from engine import Container, Engine, Env, Host, Process, run, stop, until
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/nodes.md").read_text()
+PAGE = (ROOT / "docs/operate/deploy.md").read_text()
 NAMES = ("mq1", "mq2", "mq3")
 NAME_SERVERS = ";".join(f"{name}:9876" for name in NAMES)
 READY = "mini-MQ is ready"

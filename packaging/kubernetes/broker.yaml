@@ -1,4 +1,4 @@
-# Three replicas of broker-a, each with a filter server. See docs/install.md.
+# Three replicas of broker-a, each with a filter server. See docs/reference/installation.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Three name servers, which elect the brokers' master. See docs/install.md.
+# Three name servers, which elect the brokers' master. See docs/reference/installation.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
   replicas: 3
   # Their group forms only when all three run.
   podManagementPolicy: Parallel
-  # A new name server has all routes after up to 30 s (docs/upgrading.md). In an update, the next one stops only then.
+  # A new name server has all routes after up to 30 s (docs/reference/name-server.md). In an update, the next one stops only then.
   minReadySeconds: 35
   selector:
     matchLabels: { app: minimq-namesrv }

@@ -1,4 +1,4 @@
-# Two proxies for the gRPC SDKs of RocketMQ 5.x. See docs/install.md.
+# Two proxies for the gRPC SDKs of RocketMQ 5.x. See docs/reference/installation.md.
 apiVersion: v1
 kind: Service
 metadata:

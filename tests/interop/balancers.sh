@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the SDKs through Debian's nginx and HAProxy, with the configurations of docs/proxy.md: balancers.sh [PATTERN].
+# Runs the SDKs through Debian's nginx and HAProxy, with the configurations of docs/reference/proxy.md: balancers.sh [PATTERN].
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 unpacked=$(realpath -m "${CARGO_TARGET_DIR:-target}/balancers")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs the steps of docs/moving.md: moving.sh ROCKETMQ [PART...], a part being in-place, by-slave, name-servers or metadata (all).
+# Runs the steps of docs/operate/migrate.md: moving.sh ROCKETMQ [PART...], a part being in-place, by-slave, name-servers or metadata (all).
 # ROCKETMQ is the folder of a built RocketMQ 4.9.8, with lib/ and conf/. Our programs must be built (cargo build --workspace --bins).
-# The part upgrade runs docs/upgrading.md, and needs RELEASED, a folder with mqnamesrv and mqbroker of the last release.
+# The part upgrade runs docs/operate/upgrade.md, and needs RELEASED, a folder with mqnamesrv and mqbroker of the last release.
 # RocketMQ listens on all addresses, so everything runs in a network namespace of its own.
 set -euo pipefail
 [ $# -gt 0 ] || { sed -n '2,5s/^# //p' "$0"; exit 2; }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs docs/scaling.md under ordered load, with a failover on the way: see sdk/scaling.py.
+# Runs docs/operate/scale.md under ordered load, with a failover on the way: see sdk/scaling.py.
 # BIN is the folder with the servers, mqadmin and minimq-bench (cargo build --workspace --bins).
 set -euo pipefail
 BIN=$(realpath "${BIN:-$(dirname "$0")/../../target/debug}")

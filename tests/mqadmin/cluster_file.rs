@@ -23,7 +23,7 @@ impl File {
     }
 
     fn of_manual() -> Self {
-        let (_, rest) = include_str!("../../docs/cluster-file.md")
+        let (_, rest) = include_str!("../../docs/reference/cluster-file.md")
             .split_once("```yaml\n")
             .unwrap();
         Self::new(rest.split_once("```").unwrap().0)

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/on-call.md` unchanged, and checks their effect.
+//! Runs the commands of `docs/operate/troubleshoot.md` unchanged, and checks their effect.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -36,9 +36,9 @@ fn shows(lab: &Lab, block: &str, texts: &[&str]) {
 
 #[test]
 fn the_commands_of_the_page_have_the_effect_that_it_describes() {
-    let page = page("docs/on-call.md");
-    let blocks_of_shell = <[String; 6]>::try_from(blocks(&page, "sh")).unwrap();
-    let [diagnose, skip, set, find, list, replay] = &blocks_of_shell;
+    let page = page("docs/operate/troubleshoot.md");
+    let blocks_of_shell = <[String; 7]>::try_from(blocks(&page, "sh")).unwrap();
+    let [diagnose, skip, set, search, follow, list, replay] = &blocks_of_shell;
     let lab = Lab::start(&[("traceTopicEnable", "true")], 1);
     lab.topic("Orders", 2);
     let first = ("Orders", "broker-a", 0);
@@ -67,8 +67,9 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     run(&lab, set).unwrap();
     service.gets("order-2", 2);
 
+    shows(&lab, search, &[&id, "bad-price"]);
     let texts = ["bad-price", "trackType=DEAD_LETTER", "Pub", "Reminder"];
-    shows(&lab, find, &texts);
+    shows(&lab, &format!("id={id}\n{follow}"), &texts);
 
     fill(&lab, first, "Test", &["bad-test"]);
     fill(&lab, first, "Paid", &["bad-address"]);

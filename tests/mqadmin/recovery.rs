@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/recovery.md` unchanged, against a real S3 server. `recovery.sh` causes the losses and checks the results.
+//! Runs the commands of `docs/reference/recovery.md` unchanged, against a real S3 server. `recovery.sh` causes the losses and checks the results.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -30,7 +30,10 @@ fn each_loss_is_recovered_as_the_page_says() {
     let _server = s3_server(s3_folder.path(), s3_port);
     let folder = tempfile::tempdir().unwrap();
     let script = include_str!("recovery.sh");
-    for (number, block) in blocks(&page("docs/recovery.md"), "sh").iter().enumerate() {
+    for (number, block) in blocks(&page("docs/reference/recovery.md"), "sh")
+        .iter()
+        .enumerate()
+    {
         let name = format!("block-{number}");
         assert!(script.contains(&name), "recovery.sh does not run {block}");
         std::fs::write(folder.path().join(name), block).unwrap();

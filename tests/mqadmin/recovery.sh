@@ -1,5 +1,5 @@
 # shellcheck shell=bash source=/dev/null
-# Causes each loss of docs/recovery.md, and runs the page's block for it. The blocks are in the files block-0 and so on.
+# Causes each loss of docs/reference/recovery.md, and runs the page's block for it. The blocks are in the files block-0 and so on.
 set -euxo pipefail
 trap 'jobs -p | xargs -r kill -9; wait' EXIT
 

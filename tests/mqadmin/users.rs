@@ -9,6 +9,7 @@ use minimq_testkit::Program;
 
 use super::support::{Lab, WAIT, bare, finish, rows, runtime};
 use crate::broker_process::start_broker;
+use crate::readme::blocks;
 use crate::safe_start::files;
 
 pub(super) const KEYS: [&str; 3] = [
@@ -172,13 +173,12 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
 
 #[test]
 fn the_steps_of_the_manual_work_as_typed() {
-    let page = include_str!("../../docs/users.md");
-    let block = |kind: &str| {
-        page.split("```")
-            .find_map(|block| block.strip_prefix(kind))
-            .unwrap()
-    };
-    let keys: Vec<_> = block("properties")
+    let page = include_str!("../../docs/operate/secure.md");
+    let [keys] = <[String; 1]>::try_from(blocks(page, "properties")).unwrap();
+    // The page begins with nodes, whose operator has signed in already.
+    let mut steps = blocks(page, "sh");
+    steps.rotate_right(1);
+    let keys: Vec<_> = keys
         .lines()
         .filter_map(|line| line.split_once('='))
         .collect();
@@ -191,9 +191,9 @@ fn the_steps_of_the_manual_work_as_typed() {
         .env_clear()
         .env("PATH", programs)
         .env("NAMESRV_ADDR", lab.name_server());
-    let run = finish(shell.args(["-ec", block("sh")]));
+    let run = finish(shell.args(["-ec", &steps.concat()]));
     assert!(
-        run.out.contains("Custom entry: Allow Sub on Topic:Orders"),
+        run.status == 0 && run.out.contains("Custom entry: Allow Sub on Topic:Orders"),
         "{run:?}"
     );
 }

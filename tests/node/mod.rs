@@ -1,4 +1,4 @@
-//! `minimq node`, with each machine on loopback ports of its own. `packaging/install/nodes.py` runs docs/nodes.md on separate hosts.
+//! `minimq node`, with each machine on loopback ports of its own. `packaging/install/nodes.py` runs docs/operate/deploy.md on separate hosts.
 
 mod growing;
 mod keys;

@@ -67,7 +67,7 @@ fn two_empty_disks_found_no_second_cluster() {
     machines.node(0).line("remove the Raft log of each");
     assert!(!machines.is_ready(0) && !machines.is_ready(1));
 
-    // The remedy of docs/node-reference.md.
+    // The remedy of docs/reference/nodes.md.
     machines.lose(0);
     machines.lose(1);
     machines.node(2).kill();

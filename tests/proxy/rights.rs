@@ -64,11 +64,11 @@ async fn an_account_without_rights_gets_nothing_from_any_call() {
         group: Resource::named("G"),
         endpoints: endpoints(),
     };
-    let manual = crate::readme::page("docs/security.md");
+    let manual = crate::readme::page("docs/reference/rights.md");
     for method in METHODS {
         assert!(
             manual.contains(&format!("`{method}`")),
-            "add {method} to docs/security.md"
+            "add {method} to docs/reference/rights.md"
         );
         let status = match method {
             "SendMessage" => stranger.try_send(&[message("T", "x")]).await.status,

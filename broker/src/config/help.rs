@@ -1,4 +1,4 @@
-//! The list of all keys that `mqbroker --help-keys` prints and `docs/broker-keys.md` contains.
+//! The list of all keys that `mqbroker --help-keys` prints and `docs/reference/broker-keys.md` contains.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;

@@ -9,7 +9,7 @@
 //! * A slave that copies has a beginning of its master's log.
 //! * No broker forgets the newest epoch that it has heard of.
 //!
-//! A master that lost the end of its log in a power cut may lose what was acknowledged there (`docs/replication.md`). So may
+//! A master that lost the end of its log in a power cut may lose what was acknowledged there (`docs/reference/replication.md`). So may
 //! an election while a slave has not caught up since a power cut, or since the last election.
 //!
 //! `MINIMQ_SCHEDULES` says how many schedules are tried.

@@ -1,4 +1,4 @@
-//! The table of request code, resource and right, for brokers and filter servers. `docs/security.md` shows it.
+//! The table of request code, resource and right, for brokers and filter servers. `docs/reference/rights.md` shows it.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;

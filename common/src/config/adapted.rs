@@ -23,6 +23,6 @@ pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
 /// What does the job of a key that is unknown here.
 pub(super) fn replacement(key: &str) -> Option<&'static str> {
     key.starts_with("tiered").then_some(
-        "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time (docs/retention.md)",
+        "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
     )
 }

@@ -4,7 +4,7 @@
 use super::security;
 use crate::similar::most_similar;
 
-const ELECTIONS: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/replication.md)";
+const ELECTIONS: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/operate/replicate.md)";
 const CHECKSUMS: &str = "only bodies have a checksum; checkCRCOnRecover=true checks it";
 const FILES: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a slave of this broker";
 
@@ -31,7 +31,7 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     (
         "messageStorePlugIn",
         &[],
-        "the store has no plug-ins; to keep messages beyond fileReservedTime, as tiered storage does, set archiveLocation and give topics a reserve.time (docs/retention.md)",
+        "the store has no plug-ins; to keep messages beyond fileReservedTime, as tiered storage does, set archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
     ),
     (
         "tls.config.file",

@@ -157,13 +157,14 @@ fn code(text: &str) -> String {
 }
 
 #[test]
-fn the_c_and_typescript_of_the_readme_are_the_example_files() {
-    let readme = std::fs::read_to_string(examples().join("../README.md")).unwrap();
+fn the_c_and_typescript_of_the_manual_are_the_example_files() {
+    let page = examples().join("../../docs/reference/webassembly.md");
+    let page = std::fs::read_to_string(page).unwrap();
     for (language, file) in [
         ("c", "c/sequence_id.c"),
         ("ts", "assemblyscript/sequence_id.ts"),
     ] {
-        let (_, after) = readme.split_once(&format!("```{language}\n")).unwrap();
+        let (_, after) = page.split_once(&format!("```{language}\n")).unwrap();
         let (block, _) = after.split_once("```").unwrap();
         let file = std::fs::read_to_string(examples().join(file)).unwrap();
         assert_eq!(code(block), code(&file), "{language}");

@@ -1,5 +1,5 @@
 /* What a filter in C or C++ may ask of the message it is looking at. Each function is explained in
- * filtersrv/engine/src/abi.rs and in filtersrv/README.md. */
+ * filtersrv/engine/src/abi.rs and in docs/reference/webassembly.md. */
 #ifndef MINIMQ_FILTER_H
 #define MINIMQ_FILTER_H
 

@@ -219,7 +219,7 @@ impl Consensus {
         Err(format!(
             "{} has lost its store, and joins when the others have a leader. If half of them or more have lost theirs, stop all, \
              remove the Raft log of each (controllerStorePath), and start them again. For nodes, see \"If two disks are lost\" in \
-             docs/node-reference.md",
+             docs/reference/nodes.md",
             self.id
         ))
     }

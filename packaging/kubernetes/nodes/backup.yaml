@@ -1,4 +1,4 @@
-# An hourly backup of the nodes to a volume of its own. It needs the secret minimq-backup: see docs/install.md.
+# An hourly backup of the nodes to a volume of its own. It needs the secret minimq-backup: see docs/start/install.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-# Three nodes on different hosts. They need the secret minimq-key: see docs/install.md.
+# Three nodes on different hosts. They need the secret minimq-key: see docs/start/install.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -33,7 +33,7 @@ class Proxy:
 
 def documented(language: str, replacements: dict[str, str]) -> str:
     """A configuration of the manual, with this run's addresses and files."""
-    text: str = re.findall(f"(?s)```{language}\n(.*?)```", (REPOSITORY / "docs/proxy.md").read_text())[0]
+    text: str = re.findall(f"(?s)```{language}\n(.*?)```", (REPOSITORY / "docs/reference/proxy.md").read_text())[0]
     for old, new in replacements.items():
         assert old in text, f"the configuration of {language} lacks {old}"
         text = text.replace(old, new)

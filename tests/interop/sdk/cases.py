@@ -440,7 +440,7 @@ def first_steps(processes: Processes, sdk: str) -> None:
     folder = processes.folder / name
     folder.mkdir()
     (folder / "node_modules").symlink_to(INSTALLED / "node/node_modules")
-    blocks = re.findall(f"(?s)```{language}\n(.*?)```", (REPOSITORY / "docs/first-steps.md").read_text())
+    blocks = re.findall(f"(?s)```{language}\n(.*?)```", (REPOSITORY / "docs/develop/clients.md").read_text())
     for role, block in zip(("producer", "consumer"), blocks, strict=True):
         assert "127.0.0.1:8081" in block, f"the {role} has another address"
         (folder / f"{role}.{suffix}").write_text(block.replace("127.0.0.1:8081", endpoint))

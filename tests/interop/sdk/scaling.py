@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/scaling.md as they are, but for the ports: one set grows to three, a master is killed, and the first set retires.
+"""Runs the shell blocks of docs/operate/scale.md with other ports: one set grows to three, a master is killed, and the first set retires.
 
 Meanwhile the stock Java client, the Java SDK and our client send numbered messages to the page's topic, and a group of each reads all of them.
 A group must get every confirmed message, and none before its predecessor. A failover may repeat messages.
@@ -34,7 +34,8 @@ class Page:
         (processes.folder / "target/release").symlink_to(BIN)
         for file in (REPOSITORY / "conf").glob("*.conf"):
             (processes.folder / "conf" / file.name).write_text(self.with_ports(file.read_text()))
-        self.blocks: list[str] = re.findall(r"```sh\n(.*?)```", self.with_ports((REPOSITORY / "docs/scaling.md").read_text()), re.DOTALL)
+        page = (REPOSITORY / "docs/operate/scale.md").read_text()
+        self.blocks: list[str] = re.findall(r"```sh\n(.*?)```", self.with_ports(page), re.DOTALL)
         self.shell = processes.start("page", "setsid", "bash", "-eu", pipes=True)
         self.run("export MINIMQ_DISKSPACEWARNINGLEVELRATIO=100 MINIMQ_DISKSPACECLEANFORCIBLYRATIO=100")
 

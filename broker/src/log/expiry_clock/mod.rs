@@ -1,4 +1,4 @@
-//! The time by which log files, messages and segments expire. A wrong wall clock suspends expiry (`docs/expiry.md`).
+//! The time by which log files, messages and segments expire. A wrong wall clock suspends expiry (`docs/reference/retention.md`).
 //!
 //! | module | what |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! A segment loses its object, or the record that lists it, or both. An operator does what `docs/recovery.md` says.
+//! A segment loses its object, or the record that lists it, or both. An operator does what `docs/reference/recovery.md` says.
 
 use minimq_archive::Segment;
 use minimq_protocol::Command;
