@@ -130,7 +130,7 @@ fn a_mistake_is_refused_with_its_position() {
     for (text, position) in [
         ("", 0),
         ("$.a >", 5),
-        ("$.a == 1", 5),
+        ("$.age > 5d", 9),
         ("$..a = 1", 2),
         ("$.a[*] = 1", 4),
         ("$.a[-1] = 1", 4),
@@ -151,10 +151,64 @@ fn a_mistake_is_refused_with_its_position() {
         );
     }
     assert!(WhereExpression::parse(&"$ IN(".repeat(800)).is_err());
+    let depth = MAX_DEPTH - 2;
+    let nested = format!("{}${}", "$ AND(".repeat(depth), ")".repeat(depth));
+    assert_eq!(keeps(&nested, "true"), Ok(true));
     assert_eq!(
         keeps(&format!("${}", "=$".repeat(MAX_DEPTH - 1)), "true"),
         Ok(true)
     );
+}
+
+#[test]
+fn the_spelling_of_another_language_is_refused_with_the_right_one() {
+    for (text, remedy) in [
+        ("$.a == 1", "= at byte 4"),
+        ("$.a != 1", "<> at byte 4"),
+        ("!$.a", "NOT at byte 0"),
+        ("$.a && $.b", "AND at byte 4"),
+        ("$.a || $.b", "OR at byte 4"),
+        ("$.a = \"DE\"", "single quotes around a text at byte 6"),
+        ("order.total > 1", "begins with $. at byte 5"),
+    ] {
+        let error = WhereExpression::parse(text).unwrap_err().to_string();
+        assert!(error.contains(remedy), "{text}: {error}");
+    }
+    assert_eq!(keeps("$ = .5", "0.5"), Ok(true));
+}
+
+#[test]
+fn not_applies_to_the_whole_comparison() {
+    for (condition, is_kept) in [
+        ("NOT $.country = 'US'", true),
+        ("NOT $.country = 'DE'", false),
+        ("NOT $.country IS NULL", true),
+        ("NOT $.no IS NULL", false),
+        ("NOT $.country IN ('US')", true),
+        ("NOT $.order.total BETWEEN 1 AND 2 AND $.order.gift", true),
+        ("NOT TAGS CONTAINS 'x'", true),
+        ("NOT $.country = 'US' AND FALSE", false),
+    ] {
+        assert_eq!(keeps(condition, ORDER), Ok(is_kept), "{condition}");
+    }
+}
+
+/// A quadratic step would take hours on these bodies.
+#[test]
+fn the_largest_bodies_are_read_whatever_their_shape() {
+    let deep = "[".repeat(MAX_BODY_DEPTH - 1) + &"]".repeat(MAX_BODY_DEPTH - 1);
+    for (start, piece, end) in [
+        ("", r#""a":{"b":"\n"},"#, ""),
+        ("", &format!(r#""a":{deep},"#), ""),
+        (r#""a":["#, "0,", "0],"),
+        (r#""a":{"b":""#, r"\u00e9x", r#""},"#),
+        ("\"", r"\n", "\":0,"),
+    ] {
+        let pieces = piece.repeat((4 << 20) / piece.len());
+        let body = format!(r#"{{{start}{pieces}{end}"last":1}}"#);
+        let condition = "$.a.b CONTAINS 'xx' OR $.a[9] = 1 OR $.last = 1";
+        assert_eq!(keeps(condition, body), Ok(true), "{piece}");
+    }
 }
 
 #[test]
@@ -189,6 +243,10 @@ fn an_unreadable_body_is_an_error_once_a_path_is_reached() {
         assert_eq!(keeps("$.a IS NULL", body), Err(UnreadableBody::NotJson(at)));
         assert_eq!(keeps("format = 'json' AND $.a = 1", body), Ok(false));
         assert_eq!(keeps("TAGS = 'order' OR $.a = 1", body), Ok(true));
+        assert_eq!(
+            keeps("format = 'json' AND $.a = 1 OR price > 1", body),
+            Ok(true)
+        );
     }
     let nested = |depth| keeps("$.a IS NULL", "[".repeat(depth) + &"]".repeat(depth));
     assert_eq!(nested(MAX_BODY_DEPTH), Ok(true));

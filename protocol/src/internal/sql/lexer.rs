@@ -55,6 +55,17 @@ const KEYWORDS: [(&str, Keyword); 9] = [
 
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
+/// What people write who think of another language, and what a where expression needs instead.
+const FOREIGN_SPELLINGS: [(&str, &str); 7] = [
+    ("==", "="),
+    ("!=", "<>"),
+    ("!", "NOT"),
+    ("&&", "AND"),
+    ("||", "OR"),
+    ("\"", "single quotes around a text"),
+    (".", "a path that begins with $."),
+];
+
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     pub(super) dialect: Dialect,
@@ -82,6 +93,9 @@ impl<'t> Lexer<'t> {
         let Some(first) = rest.chars().next() else {
             return Ok((Token::End, at));
         };
+        if self.dialect == Dialect::Where {
+            self.refuse_foreign_spelling()?;
+        }
         let (token, length) = if first == '\'' {
             return Ok((Token::Text(self.quoted(first)?), at));
         } else if self.is_at_path() {
@@ -100,6 +114,22 @@ impl<'t> Lexer<'t> {
         };
         self.at += length;
         Ok((token, at))
+    }
+
+    fn refuse_foreign_spelling(&self) -> Result<(), SelectorError> {
+        let rest = self.rest();
+        let is_fraction = matches!(rest.as_bytes(), [b'.', b'0'..=b'9', ..]);
+        match FOREIGN_SPELLINGS
+            .iter()
+            .find(|(foreign, _)| rest.starts_with(foreign))
+        {
+            Some((foreign, expected)) if !is_fraction => Err(SelectorError::Unexpected {
+                expected,
+                found: format!("'{foreign}'"),
+                at: self.at,
+            }),
+            _ => Ok(()),
+        }
     }
 
     fn take(&mut self, wanted: char) -> bool {

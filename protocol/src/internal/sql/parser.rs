@@ -246,7 +246,9 @@ impl Parser<'_> {
     /// `f` or `d` directly after the last number, as Java writes them. RocketMQ ignores them.
     fn is_number_suffix(&self, rest: &str) -> bool {
         let before = self.lexer.text.as_bytes().get(self.at.wrapping_sub(1));
-        before.is_some_and(u8::is_ascii_digit) && matches!(rest.trim_end(), "f" | "F" | "d" | "D")
+        self.lexer.dialect == Dialect::Subscription
+            && before.is_some_and(u8::is_ascii_digit)
+            && matches!(rest.trim_end(), "f" | "F" | "d" | "D")
     }
 
     fn take_keyword(&mut self, keyword: Keyword) -> Result<bool, SelectorError> {
@@ -588,7 +590,11 @@ impl Parser<'_> {
             self.negate(inner)
         } else if self.take_keyword(Keyword::Not)? {
             self.deeper()?;
-            let inner = self.unary()?;
+            let inner = match self.lexer.dialect {
+                Dialect::Subscription => self.unary()?,
+                // As in standard SQL. RocketMQ reads `NOT a = 'x'` as `(NOT a) = 'x'`, which no message matches.
+                Dialect::Where => self.equality()?,
+            };
             self.open -= 1;
             match self.boolean(inner)? {
                 // NOT NOT x is x in three-valued logic too.

@@ -1,7 +1,6 @@
 //! Expressions over a message's JSON body and its properties.
 
 use std::cell::OnceCell;
-use std::slice;
 
 use super::body::{Field, UnreadableBody, read_fields};
 use super::error::SelectorError;
@@ -64,16 +63,18 @@ impl WhereExpression {
                 read_fields(plain.get_or_init(|| body), &self.tree.paths)
             },
         };
-        // SQL's AND goes on after an unknown. Stopping there lets `TAGS = 'json' AND …` pass over a body without that tag.
-        let conditions = match &self.tree.root {
-            Expression::And(conditions) => conditions,
-            condition => slice::from_ref(condition),
-        };
-        let is_kept = conditions
-            .iter()
-            .all(|condition| evaluate(condition, &source) == Ok(Some(true)));
+        let is_kept = is_true(&self.tree.root, &source);
         source.fields.into_inner().transpose()?;
         Ok(is_kept)
+    }
+}
+
+/// SQL's AND goes on after an unknown. Stopping there lets `TAGS = 'json' AND …` pass over the body of a message without a tag.
+fn is_true(condition: &Expression, source: &MessageSource<'_, '_>) -> bool {
+    match condition {
+        Expression::And(operands) => operands.iter().all(|operand| is_true(operand, source)),
+        Expression::Or(operands) => operands.iter().any(|operand| is_true(operand, source)),
+        _ => evaluate(condition, source) == Ok(Some(true)),
     }
 }
 
