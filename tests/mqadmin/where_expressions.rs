@@ -98,7 +98,7 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
     WAIT.until("the cause", || {
         let stopped = lab.line("topic consume T -g fail --idle 1");
         assert_eq!(stopped.out, "");
-        stopped.err.contains("not JSON")
+        stopped.err.contains("not JSON") && stopped.err.contains("again with --on-error")
     });
     lab.ok("filter detach -g fail -t T");
     assert!(gets(&lab, "fail", 2).contains(&3));
@@ -107,6 +107,19 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
             .contains("on an error: drop")
     );
     assert_eq!(lab.json("filterVersions"), json!([]));
+}
+
+#[test]
+fn the_end_of_the_largest_body_decides() {
+    let body = |total: u32| {
+        let order = |note: &str| format!(r#"{{"note":"{note}","total":{total}}}"#);
+        order(&"x".repeat((4 << 20) - order("").len()))
+    };
+    let lab = lab_with(&[body(1), body(2)]);
+    lab.ok("filter attach -g G -t T --where $.total=2");
+    assert_eq!(gets(&lab, "G", 1), [1]);
+    let tried = lab.ok("filter test -t T --where $.total=2");
+    assert!(tried.contains("1 kept, 1 dropped, 0 failed"), "{tried}");
 }
 
 #[test]
@@ -133,13 +146,25 @@ fn the_reading_commands_show_what_a_group_would_get() {
     ] {
         assert!(run.out.contains("2 kept, 2 dropped, 2 failed"), "{run:?}");
     }
+    let long = r#"{"id":123456789012345678901234567890}"#;
+    std::fs::write(&file, long).unwrap();
+    let printed = lab.json(&format!(
+        "filterTest --where $.id>1 -f {} --bodies --print",
+        file.path().display()
+    ));
+    assert_eq!(printed["keptMessages"], json!([{ "body": long }]));
+    for indented in [json!({ "country": "DE" }), json!([{ "country": "DE" }])] {
+        std::fs::write(&file, format!("{indented:#}")).unwrap();
+        let run = bare(&format!("{on_file} --bodies"));
+        assert!(run.out.is_empty() && run.err.contains("jq -c"), "{run:?}");
+    }
 }
 
 #[test]
 fn mistakes_are_refused_by_the_tool_and_by_the_broker() {
     let lab = lab_with(&orders());
     for (line, reason) in [
-        ("filter attach -g G -t T --where $.a==1", "at byte 4"),
+        ("filter attach -g G -t T --where $.a==1", "at byte 3"),
         ("filter attach -g G -t T", "--where"),
         ("filter attach f -g G -t T --where $.a", "no effect"),
         (

@@ -323,6 +323,10 @@ impl FilterTestArgs {
 
     fn message_in(&self, line: &[u8]) -> Result<Described, String> {
         if self.bodies {
+            // Of indented JSON, some lines would fail and others would count as bodies.
+            if matches!(line.trim_ascii(), b"{" | b"[") {
+                return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of bodies".to_owned());
+            }
             return Ok(Described {
                 body: line.to_vec(),
                 ..Described::default()
@@ -380,7 +384,11 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                 let kept = keeps(&mut tally, &|| format!("line {number}"), &record);
                 if kept && prints {
                     let text = String::from_utf8_lossy(&line).into_owned();
-                    json.push(value_of(&line));
+                    // Parsing a body would round its numbers, and lose one that is no JSON.
+                    json.push(match args.bodies {
+                        true => json!({ "body": text }),
+                        false => value_of(&line),
+                    });
                     lines.push(text);
                 }
             }
@@ -411,7 +419,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         }
         (None, None) => {
             return Err(Failure::Usage(
-                "give messages with -t TOPIC or -f FILE (one JSON object a line, as `mqadmin consume --each json` writes)".to_owned(),
+                "give messages with -t TOPIC or -f FILE (one JSON object a line, as `mqadmin topic consume --each json` writes)".to_owned(),
             ));
         }
     }

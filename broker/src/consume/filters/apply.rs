@@ -262,10 +262,11 @@ impl Filters {
                 verdicts.push(false);
             }
             OnError::Fail => {
-                return Err(refusal(&format!(
-                    "{why}. Attach another version, or this one with --on-error"
-                ))
-                .into());
+                let remedy = match attached.attachment.expression() {
+                    Some(_) => "Attach it again with --on-error pass, drop or dead-letter",
+                    None => "Attach another version, or this one with --on-error",
+                };
+                return Err(refusal(&format!("{why}. {remedy}")).into());
             }
         }
         Ok(())
