@@ -9,6 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{PullMessageRequest, PullMessageResponse};
+use minimq_protocol::internal::verdicts::{KEPT, TRIAL};
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
 use minimq_remoting::{Credentials, RequestSigner};
@@ -420,7 +421,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         .block_on(cluster.start_role(Role::Broker(1)))
         .unwrap();
     let (numbers, refusal) = scene.pull(lab.broker(1), ("G", "T"), 4);
-    assert!(numbers.is_empty() && refusal.unwrap().contains("filterAttach f@1 -g G -t T"));
+    assert!(numbers.is_empty() && refusal.unwrap().contains("filter attach f@1 -g G -t T"));
     let receive = Command::request(request::POP_MESSAGE)
         .with_ext("consumerGroup", "G")
         .with_ext("topic", "T")
@@ -617,13 +618,33 @@ fn an_account_sees_only_the_filters_of_its_topics_and_groups() {
 accounts:
 - {accessKey: the-owner, secretKey: the-secret, topicPerms: [T=SUB], groupPerms: [G=SUB]}
 - {accessKey: the-other, secretKey: the-secret, topicPerms: [T=SUB]}
+- {accessKey: the-server, secretKey: the-secret, admin: true}
 ";
     std::fs::write(&file, accounts).unwrap();
     let keys = Cluster::builder().set("aclEnable", "true");
-    let scene = Scene::start(keys.set("aclFile", file.to_str().unwrap()));
+    let (scene, _server) = Scene::with_filter_server(
+        keys.set("aclFile", file.to_str().unwrap()),
+        ["accessKey=the-server", "secretKey=the-secret"],
+    );
     let lab = &scene.lab;
     scene.deploy("divisible", DIVISIBLE);
     lab.ok("filterAttach divisible -g G -t T --param by=3 --param say=private");
+    scene.send(A, [3]);
+    lab.stored("T", 1);
+    let pull = PullMessageRequest {
+        consumer_group: "G",
+        topic: "T",
+        max_msg_nums: 1,
+        sys_flag: SUBSCRIPTION,
+        subscription: Some("*"),
+        ..PullMessageRequest::default()
+    };
+    let pull = Command::request_with(request::PULL_MESSAGE, &pull);
+    let trial = Command::request(request::GET_DEPLOYED_FILTERS)
+        .with_ext("consumerGroup", "G")
+        .with_ext("topic", "T")
+        .with_ext(TRIAL, "true")
+        .with_body(Wire::connect(lab.broker(0)).unwrap().call(&pull).body);
     lab.ok("updateGlobalWhiteAddr -c DefaultCluster -g 127.0.0.2");
     let mut wire = Wire::connect(lab.broker(0)).unwrap();
     let module = Command::request(request::GET_FILTER_MODULE)
@@ -643,6 +664,8 @@ accounts:
             );
         }
         assert_eq!(ask(module.clone()).code == 0, is_shown);
+        let verdict = ask(trial.clone());
+        assert_eq!(verdict.ext.get(KEPT).is_some(), is_shown, "{verdict:?}");
     }
 }
 
