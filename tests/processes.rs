@@ -284,6 +284,14 @@ impl TestCluster {
         self.wait_until_listed(broker, &Command::request(request::GET_BROKER_CLUSTER_INFO));
     }
 
+    /// For an elected set. The master is one of the members.
+    pub(crate) fn wait_until_in_sync(&self, set: &str, members: usize) {
+        WAIT.until("the slaves are in sync", || {
+            let state = self.ok(&format!("getSyncStateSet -b {set}"));
+            state.matches("\nInSyncReplica").count() == members
+        });
+    }
+
     fn wait_until_listed(&self, name: &str, request: &Command) {
         for name_server in self.running(Role::NameServer) {
             WAIT.until(&format!("{name_server} knows {name}"), || {

@@ -151,6 +151,7 @@ fn an_elected_slave_applies_the_current_filters() {
         .start_without_catalog();
     let slave = cluster.define_broker("b", 1);
     cluster.start(&slave);
+    cluster.wait_until_in_sync("broker-b", 2);
     change_while_down(&mut cluster, &["b", "b1"], "b1");
 }
 

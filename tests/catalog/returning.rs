@@ -91,14 +91,7 @@ fn an_elected_slave_obeys_what_its_set_has_missed() {
     let mut cluster = Setup::sets("ab").slaves(1).elections().start();
     cluster.ok("topic create Orders --queues 1");
     cluster.ok("topic create Gone --queues 1");
-    WAIT.until("the slave is in sync", || {
-        cluster
-            .ok("getSyncStateSet -b broker-b")
-            .lines()
-            .filter(|line| line.starts_with("InSyncReplica"))
-            .count()
-            == 2
-    });
+    cluster.wait_until_in_sync("broker-b", 2);
     send_one(&cluster, "Orders", "broker-b");
     cluster.kill("b");
     cluster.kill("b1");
