@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use minimq_store::consume_queue::QueueEntry;
+use minimq_store::consume_queue::{ExtUnit, QueueEntry};
 use minimq_store::internal::{
     ScrubPass, disk_after_kill, disk_without_threads, do_background_work,
 };
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
-use minimq_store::{AppendResult, Store, StoreConfig};
+use minimq_store::{AppendResult, MessageFilter, Store, StoreConfig};
 
-use crate::support::store::{append, bodies, open};
+use crate::support::store::{append, bodies, messages_of, open};
 use crate::support::{message, small_config};
 
 /// Messages of each queue. With 20 entries in a file, a start does not read the first three files.
@@ -201,6 +201,27 @@ fn a_zeroed_short_or_deleted_queue_file_hides_no_message() {
                 scene.after(When::Killed, |_| {}).assert_complete(&case);
             }
         }
+    }
+}
+
+#[test]
+fn zeros_that_begin_in_a_tags_code_hide_no_message_from_a_filter() {
+    struct Tagged;
+    impl MessageFilter for Tagged {
+        fn matches_entry(&mut self, tags_code: Option<i64>, _: Option<&ExtUnit>) -> bool {
+            tags_code != Some(0)
+        }
+    }
+    for is_read_without_filter_first in [false, true] {
+        let scene = Scene::new().after(When::Running, |disk| {
+            edit(disk, &queue_file("T/0", 0), |file| {
+                file[5 * 20 + 16..].fill(0)
+            })
+        });
+        if is_read_without_filter_first {
+            scene.assert_complete("without a filter");
+        }
+        assert_eq!(messages_of(&scene.store, "T", 0, &mut Tagged).len(), COUNT);
     }
 }
 

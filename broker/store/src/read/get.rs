@@ -295,7 +295,7 @@ enum Outcome {
     Done,
     /// The call ends before it.
     Stop,
-    /// It does not lead to its record.
+    /// It does not lead to its record, or is doubtful.
     NoRecord,
 }
 
@@ -345,7 +345,11 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !self.passes(entry, filter)? {
-            return Ok(Outcome::Done);
+            // Blocks do not begin where entries do, so the zeros of the next entry may begin in this one's tags code.
+            return Ok(match entries(rest).next() {
+                Some(next) if !next.is_written() => Outcome::NoRecord,
+                _ => Outcome::Done,
+            });
         }
         let record = match self.record(entry, rest) {
             // The caller would read all of these again on another thread.

@@ -88,7 +88,7 @@ pub(crate) fn agrees(
     })
 }
 
-/// An entry that leads to its record.
+/// An entry that agrees with its record.
 struct Anchor {
     offset: i64,
     physical: i64,
@@ -314,9 +314,9 @@ impl Reader {
     }
 
     fn anchor(&self, queue: &ConsumeQueue, offset: i64, entry: &QueueEntry) -> Option<Anchor> {
-        let physical = entry.physical_offset;
-        is_record_of(queue, offset, &self.sound_record_of(entry)?)
-            .then_some(Anchor { offset, physical })
+        let (physical, record) = (entry.physical_offset, self.sound_record_of(entry)?);
+        let right = self.entry_by_record(queue, offset, entry, &record).ok()??;
+        (right == *entry).then_some(Anchor { offset, physical })
     }
 
     /// The last one among these offsets, or else the start of the log.
