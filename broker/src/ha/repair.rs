@@ -99,7 +99,11 @@ impl Replication {
                     }
                 }
                 Remedy::Wait(reason) => trouble = trouble.or(Some(reason)),
-                Remedy::GiveUp => may_block(|| internal::give_up(&self.store, &part))?,
+                Remedy::GiveUp => {
+                    // The part may have records of the journal. Their changes are still in the tables, but a start would miss them.
+                    self.log.want_snapshot();
+                    may_block(|| internal::give_up(&self.store, &part))?;
+                }
             }
         }
         Ok(trouble)

@@ -15,7 +15,7 @@ use super::Log;
 const FEW_FILES: i64 = 4;
 
 impl Log {
-    /// Has the next tick write a snapshot, for a slave whose log has none.
+    /// Has the next tick write a snapshot: for a slave whose log has none, or in place of damaged records.
     pub(crate) fn want_snapshot(&self) {
         self.snapshot_wanted.store(true, Ordering::Release);
     }

@@ -10,7 +10,7 @@ use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 
 use super::copies::{FILES, NameServer, SLAVE, has_all};
-use super::damaged_messages::{overwrite, until_restarted};
+use super::damaged_messages::{damaged_parts, overwrite, until_restarted};
 use super::journal::newest;
 use super::promotion::{elect, texts};
 use super::support::Harness;
@@ -83,6 +83,20 @@ async fn a_master_asks_its_other_slave_if_the_first_has_a_damaged_topic_too() {
     for slave in slaves {
         slave.stop().await;
     }
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_master_replaces_a_record_that_nobody_has_by_a_snapshot() {
+    let master = Harness::start(&[FILES]).await;
+    let record = with_topic(&master).await;
+    master.create_topic("Later", 1).await;
+    let master = master.restart().await;
+    overwrite(master.folder.path(), record.start + 120, b"?");
+    until_async("the scrub's finding", async || damaged_parts(&master) == 1).await;
+    master.broker.settle().await;
+    let master = master.restart().await;
+    assert_eq!(texts(&master, "T").await, ["first"]);
     master.stop().await;
 }
 

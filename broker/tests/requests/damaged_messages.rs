@@ -135,7 +135,7 @@ async fn consume(broker: &Harness) -> Vec<String> {
 }
 
 /// What the metrics count, and `mqadmin damagedRecords` lists.
-fn damaged_parts(broker: &Harness) -> usize {
+pub(super) fn damaged_parts(broker: &Harness) -> usize {
     broker.broker.store.log_store().damage().ranges().len()
 }
 
@@ -223,6 +223,22 @@ async fn a_master_copies_a_damaged_last_message_that_looks_like_an_incomplete_wr
     // A slave that cuts its log would wait for a restart instead.
     master.send("T", &[], "fifth").await;
     has_all(&set.slave, &master).await;
+    set.slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_master_copies_last_messages_that_have_left_no_trace_in_its_store() {
+    let set = Set::start().await;
+    let (folder, erased) = (set.master.copy_of_store(), ["fourth", "fifth"]);
+    for text in erased {
+        set.master.send("T", &[], text).await;
+    }
+    has_all(&set.slave, &set.master).await;
+    set.master.stop().await;
+    let master = set.time.broker_in(folder, &[FILES, &set.name_server]).await;
+    assert_eq!(texts(&master, "T").await[ALL.len()..], erased);
+    assert_slave_keeps(&set.slave, &master, newest(&master, "T").await.end);
     set.slave.stop().await;
     master.stop().await;
 }
@@ -497,6 +513,18 @@ async fn a_broker_without_replicas_reports_the_damage_that_a_consumer_has_skippe
     let broker = broker.restart().await;
     overwrite(broker.folder.path(), places[1].start + BODY, b"?");
     assert_eq!(texts(&broker, "T").await, ["first", "third"]);
+    until_async("the report", async || damaged_parts(&broker) == 1).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_by_key_reports_the_damage_that_it_meets() {
+    let broker = Harness::start(&[FILES, "scrubBytesPerSecond=0"]).await;
+    let places = send_all(&broker).await;
+    let broker = broker.restart().await;
+    broker.broker.settle().await;
+    overwrite(broker.folder.path(), places[1].start + BODY, b"?");
+    assert_eq!(found(&broker, ALL[1]).await, [""; 0]);
     until_async("the report", async || damaged_parts(&broker) == 1).await;
     broker.stop().await;
 }
