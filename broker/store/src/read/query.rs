@@ -81,6 +81,8 @@ impl Reader {
                     .record_at(*at, Blocking::Allowed)
                     .map_err(ReadError::into_store_error)?
                 else {
+                    // This has the log checked there. A search does not wait for the repair, since its index entry may be wrong.
+                    let _ = self.may_skip(*at);
                     continue;
                 };
                 if n == 0 {
