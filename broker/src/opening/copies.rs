@@ -2,10 +2,8 @@
 
 use std::cell::LazyCell;
 
-use minimq_protocol::message::{Verdict, VerifyBody, check};
-use minimq_store::commit_log::scanner::MOST_BESIDE_BODY;
-use minimq_store::internal::{self, DamageState, IncompleteWrite, Patch};
-use minimq_store::{Store, StoreError, StoreRole};
+use minimq_store::internal::{self, DamageState, DoubtfulEnd, Patch};
+use minimq_store::{PhysicalOffset, Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
 use crate::base::StartError;
@@ -15,10 +13,13 @@ use crate::log::journal::Cause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// Another member's copy of an incomplete last record. Nobody is waited for, because any kill can leave such a record.
-    pub(super) fn copy_of_incomplete_write(&self, store: &Store) -> Option<Patch> {
-        let IncompleteWrite { at, epoch } = IncompleteWrite::of(store, self.store_config.role)?;
-        let wanted = at..at + (self.store_config.max_message_size + MOST_BESIDE_BODY) as i64;
+    /// The records that another member has behind a doubtful end, in the same file. Nobody is waited for, because any kill can leave
+    /// such an end.
+    pub(super) fn copy_of_doubtful_end(&self, store: &Store) -> Option<Patch> {
+        let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
+        let log = store.log();
+        let file_end = log.next_file_start(PhysicalOffset(at)).get();
+        let wanted = at..file_end.min(at + LONGEST_COPY);
         let mut members = self.members(store);
         let search = async {
             // A later master has written other records at this offset.
@@ -26,9 +27,8 @@ impl Opener<'_> {
             members.copy_of(&wanted).await
         };
         let mut copy = Handle::current().block_on(search)?;
-        let len = match check(&copy.patch.bytes, VerifyBody::Crc) {
-            Verdict::Whole(record) if record.physical_offset() == at => record.size(),
-            _ => return None,
+        let len @ 1.. = internal::sound_len(&copy.patch.bytes, at, log.file_size()) else {
+            return None;
         };
         copy.patch.bytes.truncate(len);
         tracing::warn!("{copy}");

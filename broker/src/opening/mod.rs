@@ -92,7 +92,7 @@ impl Opener<'_> {
     /// Opens the store, and repairs what it can.
     fn open_mended(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
-        if let Some(patch) = self.copy_of_incomplete_write(&opened.store) {
+        if let Some(patch) = self.copy_of_doubtful_end(&opened.store) {
             opened = self.reopen_with(opened, &[patch])?;
         }
         self.copy_damaged_parts(opened)

@@ -13,7 +13,7 @@ pub use crate::read::sparse::sparse_records;
 pub use crate::repair::check::{
     check_reports, deleted_log_file, find_damage, give_up, repair, salvage,
 };
-pub use crate::repair::end::{IncompleteWrite, undo_unused_epoch};
+pub use crate::repair::end::{DoubtfulEnd, undo_unused_epoch};
 pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::retention::cleaner::FileAges;
 pub use crate::scrub::ScrubPass;

@@ -4,17 +4,18 @@ use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// A last record that recovery has cut off as incomplete. A damaged record that was acknowledged can look the same.
+/// An end of the log behind which a member may have acknowledged records. Damage to the last ones can look like an incomplete write,
+/// or leave no trace at all.
 #[derive(Clone, Copy, Debug)]
-pub struct IncompleteWrite {
+pub struct DoubtfulEnd {
     /// Its log offset.
     pub at: i64,
-    /// The number of the epoch in which it was written.
+    /// The number of the epoch in which those records were written.
     pub epoch: i64,
 }
 
-impl IncompleteWrite {
-    /// The one at the end of the log, if there may be one, unless the store is known to lack messages anyway.
+impl DoubtfulEnd {
+    /// The end that recovery has found, if it is doubtful, unless the store is known to lack messages anyway.
     #[must_use]
     pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
@@ -27,10 +28,8 @@ impl IncompleteWrite {
         let is_possible = match &report.cut {
             // A cut that replication has asked for is no incomplete write.
             Some(_) => epochs.cut.is_none(),
-            // An earlier start may have cut it off, and was then refused for other damage.
-            None => {
-                role == StoreRole::Master && !report.clean && damage.first_unrepaired().is_some()
-            }
+            // A slave gets the rest from its master anyway.
+            None => role == StoreRole::Master && !report.clean,
         };
         (is_possible && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
     }

@@ -3,7 +3,7 @@
 //! | module | what |
 //! |---|---|
 //! | `check` | checks the log of an open store, and repairs it or gives a part up |
-//! | `end` | an incomplete last record, and the epoch of a repaired end |
+//! | `end` | a doubtful end of the log, and the epoch of a repaired end |
 //! | `sound` | finds the sound records beside damage |
 
 pub(crate) mod check;
