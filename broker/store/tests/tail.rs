@@ -1,5 +1,6 @@
 //! Where a start ends the log, and where it goes on behind damage.
 
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -132,6 +133,17 @@ fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
 }
 
 #[test]
+fn without_a_checkpoint_damage_before_a_sound_record_is_a_hole() {
+    let (disk, _store, [_, _, c, _]) = written(false);
+    let disk = disk.cut(|| true);
+    change(&disk, LOG, |log| log[place(&c)][88] = 0);
+    change(&disk, "/s/checkpoint", |bytes| bytes.fill(0));
+    let store = open(&disk);
+    assert_eq!(bodies(&store, "T", 0), ["a", "b", "d"]);
+    assert_eq!(store.log_store().damage().ranges().len(), 1);
+}
+
+#[test]
 fn a_log_that_is_shorter_than_it_was_raises_an_alarm_until_the_operator_ends_it() {
     let (disk, store, [_, b, ..]) = written(false);
     store.close().unwrap();
@@ -200,4 +212,46 @@ fn a_list_of_damage_with_a_wrong_sum_hides_nothing_and_one_without_a_sum_is_read
         text.truncate(text.len() - "sum\t01234567\n".len());
     });
     assert_eq!(bodies(&open(&disk), "T", 0), ["a", "c", "d"]);
+}
+
+#[test]
+fn a_start_reads_only_the_end_of_what_the_checkpoint_vouches_for() {
+    const MIB: usize = 1 << 20;
+    let folder = tempfile::tempdir().unwrap();
+    let config = StoreConfig {
+        mapped_file_size_commit_log: 128 * MIB as u64,
+        max_message_size: MIB,
+        ..small_config(folder.path())
+    };
+    let open = || Store::open(&config, |_| {}).unwrap();
+    let scanned_from = |store: &Store| store.log_store().report().scanned_from;
+    let store = open();
+    let records = Vec::from_iter((0..70).map(|_| send(&store, &"x".repeat(MIB))));
+    store.close().unwrap();
+    drop(store);
+
+    let store = open();
+    assert_eq!(scanned_from(&store), records[7].physical_offset);
+    send(&store, "not in the checkpoint");
+    drop(store);
+    let store = open();
+    assert!(!store.log_store().report().clean);
+    assert!(scanned_from(&store) > records[0].physical_offset);
+    assert_eq!(store.reader().max_offset("T", 0).get(), 71);
+    store.close().unwrap();
+    drop(store);
+
+    // The scan cannot begin at a damaged record, and damage that it has listed is looked at again.
+    let log = std::fs::File::options()
+        .write(true)
+        .open(folder.path().join("commitlog/00000000000000000000"));
+    log.unwrap()
+        .write_all_at(b"y", place(&records[7]).start as u64 + 1000)
+        .unwrap();
+    for _ in 0..2 {
+        let store = open();
+        assert_eq!(scanned_from(&store).get(), 0);
+        assert_eq!(store.log_store().report().damaged.len(), 1);
+        store.close().unwrap();
+    }
 }

@@ -6,7 +6,7 @@ use minimq_protocol::message::{
     BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MIN_RECORD_LEN, PHYSICAL_OFFSET_AT,
     RecordRef, SEAL_LEN, TOTAL_SIZE_AT,
 };
-use minimq_protocol::properties::PAIR_SEPARATOR;
+use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;
@@ -20,7 +20,6 @@ use crate::recovery::tail::Torn;
 
 /// Bytes after the end that are searched to find out whether something was cut.
 const CUT_LOOK: i64 = 4 << 20;
-const SEAL_NAME: &[u8] = b"__CRC32#";
 
 /// A part that is probably damaged. It is reported once a whole record follows it.
 #[derive(Clone)]
@@ -98,7 +97,7 @@ impl Pass<'_, '_> {
         let bytes = self
             .scanner
             .peek(at, self.scan.config.max_message_size + MOST_BESIDE_BODY)?;
-        let len = memchr::memmem::find(bytes, SEAL_NAME).map(|start| start + SEAL_LEN);
+        let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
         let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
         Ok(len.filter(is_complete).map(|len| at + len as i64))
     }
