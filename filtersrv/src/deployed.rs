@@ -12,6 +12,7 @@ use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadF
 use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL};
 use minimq_remoting::{Answers, ServerRequests};
+use tokio::time::{Instant, timeout_at};
 
 use crate::active_filter::{ActiveFilter, Key};
 use crate::batch::End;
@@ -22,8 +23,8 @@ use crate::upload::hash_of;
 
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
 
-/// A broker waits 12 s for the answer, and then takes this server for broken.
-const MAX_COMPILE_WAIT: Duration = Duration::from_millis(11_800);
+/// A broker waits 12 s for the answer, and then fails the deployment. On a busy machine, megabytes need the rest to get here.
+const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
 /// A deployment waits this many times as long as an upload, because the tools of earlier releases do not ask again.
 const WAITS_OF_AN_UPLOAD: u32 = 3;
 
@@ -74,15 +75,16 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
             max_body: state.engine.config().max_body_size,
         }),
         None => {
+            let wait = Duration::from_millis(state.config.filter_compile_wait)
+                .saturating_mul(WAITS_OF_AN_UPLOAD)
+                .min(MAX_COMPILE_WAIT);
+            let deadline = Instant::now() + wait;
             let hash = hash_of(&command.body).await;
             let mut flight = state
                 .compiler
                 .compile(hash, command.body.clone())
                 .map_err(text)?;
-            let wait = Duration::from_millis(state.config.filter_compile_wait)
-                .saturating_mul(WAITS_OF_AN_UPLOAD)
-                .min(MAX_COMPILE_WAIT);
-            let Ok(compiled) = tokio::time::timeout(wait, flight.land()).await else {
+            let Ok(compiled) = timeout_at(deadline, flight.land()).await else {
                 return Ok(still_compiling(command));
             };
             let compiled = compiled.map_err(text)?;
