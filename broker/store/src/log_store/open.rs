@@ -137,6 +137,7 @@ fn recover(
         tail: Tail::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
         known_damage: damage.ranges(),
+        has_listed_damage: !damage.ranges().is_empty() || !damage.undecided().is_empty(),
         end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };

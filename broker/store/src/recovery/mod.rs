@@ -1,8 +1,8 @@
 //! Decides after a stop which parts of the log are valid, and what is cut off its end (`CommitLog` of RocketMQ 4.9.8).
 //!
-//! The log is the only source of truth. After a clean stop its last three files are read. After an unclean stop at
-//! least those are read, and further back to where the checkpoint says that log and queues were on disk. Recovery
-//! finds:
+//! The log is the only source of truth. A start reads it from 64 MiB before the offset up to which the checkpoint says that log and
+//! queues are on disk, but not from before the last three files unless that offset lies there. Without our checkpoint, or with
+//! known damage, it reads at least those three files. Recovery finds:
 //!
 //! * A sound record at the offset that it states: it is kept.
 //! * Damage that the crash explains (the module `tail`): the log ends here, and the records behind it are moved to `cut/`.

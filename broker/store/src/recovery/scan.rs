@@ -22,8 +22,12 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::repair::sound::Search;
 
-/// The last files of the log, which are always scanned.
+/// The last files of the log, which are scanned unless the checkpoint vouches for them.
 const LAST_FILES: usize = 3;
+/// Of what the checkpoint vouches for, a start reads this much. Readers and the scrub check the rest.
+const RECHECKED_BYTES: i64 = 64 << 20;
+/// The queues are searched for the start of a record in this many bytes.
+const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 /// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
 /// Progress is reported once per this many bytes.
@@ -62,6 +66,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedRange>,
+    /// Whether there is such damage, or any that waits for a copy.
+    pub(crate) has_listed_damage: bool,
     /// The log ends here at the latest, even if valid records follow.
     pub(crate) end_at_most: i64,
     /// Called before queue entries are written again for records from an offset on.
@@ -132,7 +138,10 @@ impl Scan<'_> {
         progress: &mut dyn FnMut(RecoveryProgress),
         begun: Instant,
     ) -> Result<Option<Scanned>, StoreError> {
-        let start = self.start(needed);
+        let first_file = self.first_file(needed);
+        let start = self
+            .recheck_from(needed, first_file, derived)
+            .unwrap_or(first_file);
         let dispatch_from = if self.clean {
             needed
         } else {
@@ -214,10 +223,27 @@ impl Scan<'_> {
         }))
     }
 
-    /// Offset of the file at which the scan starts.
-    fn start(&self, needed: i64) -> i64 {
+    /// A record well behind `first_file`, before which log and queues are complete and on disk.
+    fn recheck_from(&self, needed: i64, first_file: i64, derived: &dyn Derived) -> Option<i64> {
+        let on_disk = self
+            .checkpoint
+            .flushed_offset?
+            .min(self.checkpoint.dispatched_offset?);
+        let from = on_disk.min(needed).min(self.end_at_most) - RECHECKED_BYTES;
+        // Only a scan can tell whether listed damage is still there.
+        if from <= first_file || self.has_listed_damage {
+            return None;
+        }
+        let searched = PhysicalOffset(from)..PhysicalOffset(from + RECORD_SEARCH_BYTES);
+        let at = derived.record_starts(searched).ok()?.first()?.at.get();
+        // The entry may be damaged.
+        self.store_timestamp_at(at).map(|_| at)
+    }
+
+    /// Offset of the first file that the scan may need.
+    fn first_file(&self, needed: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
-        let used = |file: &Arc<LogFile>| self.first_store_timestamp(file).is_some();
+        let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
         let last = self.files.iter().rposition(used).unwrap_or(0);
         let first = (last + 1).saturating_sub(LAST_FILES);
         let mut start = self
@@ -286,7 +312,7 @@ impl Scan<'_> {
             safe = safe.min(self.checkpoint.index_timestamp);
         }
         let begins_before = |file: &&Arc<LogFile>| {
-            self.first_store_timestamp(file)
+            self.store_timestamp_at(file.base)
                 .is_some_and(|stored| stored != 0 && stored <= safe)
         };
         self.files
@@ -297,11 +323,10 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// Store time of the first record of a file, if the record is whole.
-    fn first_store_timestamp(&self, file: &LogFile) -> Option<i64> {
-        let mut scanner =
-            LogScanner::over_files(Arc::clone(&self.files), file.base, VerifyBody::Crc);
-        match scanner.step(file.end()) {
+    /// Store time of the record at `at`, if a whole one starts there.
+    fn store_timestamp_at(&self, at: i64) -> Option<i64> {
+        let mut scanner = LogScanner::over_files(Arc::clone(&self.files), at, VerifyBody::Crc);
+        match scanner.step(self.file_start(at) + self.config.mapped_file_size_commit_log as i64) {
             Ok(Step::Record(record)) => Some(record.store_timestamp()),
             _ => None,
         }
@@ -322,7 +347,7 @@ impl Scan<'_> {
             .files
             .iter()
             .rev()
-            .find(|file| self.first_store_timestamp(file).is_some());
+            .find(|file| self.store_timestamp_at(file.base).is_some());
         flushed
             .max(derived.largest_end().get())
             .max(begun.map_or(0, |file| file.base))

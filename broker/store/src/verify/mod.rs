@@ -284,6 +284,7 @@ impl StoreReader {
             clean: self.clean,
             delay_levels: &self.delay_levels,
             end_at_most: i64::MAX,
+            has_listed_damage: false,
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
                     let bytes = std::fs::read(self.root.join(DAMAGED)).unwrap_or_default();
