@@ -63,6 +63,11 @@ impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Handler for Run<A, F> {
 
 impl CommandSpec {
     pub(crate) fn to_clap(&self) -> Command {
+        self.to_clap_as(self.name)
+    }
+
+    /// A parser whose help calls the command by another name, which is a noun and a verb.
+    pub(crate) fn to_clap_as(&self, name: &str) -> Command {
         let own = self
             .run
             .declare(Command::new(self.name))
@@ -77,11 +82,18 @@ impl CommandSpec {
                 _ => arg,
             })
             .args((!takes_words).then(|| Arg::new(SURPLUS).num_args(0..).hide(true)))
-            .bin_name(format!("mqadmin {}", self.name))
+            .bin_name(format!("mqadmin {name}"))
             .about(self.about)
             // Starts like the help of the stock tool, because scripts look for that.
             .help_template("{about-with-newline}\nusage: {usage}\n\n{all-args}{after-help}")
-            .after_help(format!("Example:\n  mqadmin {}", self.example))
+            .after_help(format!("Example:\n  {}", self.example_as(name)))
+    }
+
+    pub(crate) fn example_as(&self, name: &str) -> String {
+        format!("mqadmin {}", self.example).replace(
+            &format!("mqadmin {}", self.name),
+            &format!("mqadmin {name}"),
+        )
     }
 }
 

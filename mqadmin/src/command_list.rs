@@ -127,13 +127,55 @@ pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static
     })
 }
 
+/// Flat commands whose job a verb does with other options.
+const SUPERSEDED: &[(&str, &str)] = &[
+    ("updateTopic", "topic alter"),
+    ("updateTopicPerm", "topic alter"),
+    ("deleteTopic", "topic delete"),
+    ("purgeTopic", "topic purge"),
+    ("topicRoute", "topic describe"),
+    ("topicStatus", "topic describe"),
+    ("sendMessage", "topic produce"),
+    ("findMessages", "topic search"),
+    ("queryMsgByKey", "topic search"),
+    ("updateSubGroup", "group alter"),
+    ("deleteSubGroup", "group delete"),
+    ("getConsumerConfig", "group describe"),
+    ("consumerProgress", "group describe"),
+    ("resetOffsetByTime", "group seek"),
+    ("skipAccumulatedMessage", "group seek"),
+    ("deadLetterList", "dlq list"),
+    ("deadLetterReplay", "dlq replay"),
+    ("deadLetterDiscard", "dlq discard"),
+    ("createUser", "user create"),
+    ("updateUser", "user alter"),
+    ("deleteUser", "user delete"),
+    ("getUser", "user describe"),
+    ("getAcl", "user describe"),
+    ("createAcl", "user grant"),
+    ("updateAcl", "user grant"),
+    ("deleteAcl", "user revoke"),
+    ("updateAccountQuota", "quota set"),
+    ("getBrokerConfig", "broker describe"),
+    ("updateBrokerConfig", "broker alter"),
+    ("electMaster", "broker elect"),
+    ("archiveStatus", "archive describe"),
+];
+
+/// The noun and the verb that do the job of a flat command.
+pub(crate) fn verb_for(flat: &str) -> Option<String> {
+    let alias = NOUNS.iter().rev().find_map(|noun| {
+        let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
+        Some(format!("{} {verb}", noun.name))
+    });
+    let superseded = SUPERSEDED.iter().find(|(name, _)| *name == flat);
+    alias.or_else(|| superseded.map(|(_, verb)| (*verb).to_owned()))
+}
+
 fn parsers() -> impl Iterator<Item = Command> {
     let nouns = NOUNS.iter().map(|noun| {
-        let verbs = verbs(noun).map(|(verb, spec)| {
-            spec.to_clap()
-                .name(verb)
-                .bin_name(format!("mqadmin {} {verb}", noun.name))
-        });
+        let verbs = verbs(noun)
+            .map(|(verb, spec)| spec.to_clap_as(&format!("{} {verb}", noun.name)).name(verb));
         Command::new(noun.name).subcommands(verbs)
     });
     nouns.chain(all().map(CommandSpec::to_clap))

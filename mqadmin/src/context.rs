@@ -2,12 +2,15 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::rc::Rc;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
 use minimq_client::{Admin, Client, Credentials, Error};
 use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::sets::Standing;
 
 use crate::common_args::CommonArgs;
 use crate::credentials;
@@ -101,9 +104,13 @@ impl Context {
     }
 
     /// The context for another operation, which collects its own unreached sets and planned requests.
-    #[cfg(feature = "console")]
     pub(crate) fn fresh(&self) -> Self {
         Self::new(self.client.clone(), self.common.clone())
+    }
+
+    /// Whether a person reads the output. Scripts rely on what pipes, files and JSON get.
+    pub(crate) fn is_on_terminal(&self) -> bool {
+        self.form == Form::Text && std::io::stdout().is_terminal()
     }
 
     /// Prints a report now, for commands that continue. In JSON each report is one line.
@@ -212,19 +219,41 @@ impl Context {
 
     /// Makes the command end with status 4 if a set is absent from the clusters of this topic. Nobody can tell whether it has the topic.
     pub(crate) async fn expect_sets_of(&self, topic: &str) -> Result<(), Failure> {
-        let route = match self.admin.topic_route(topic).await {
-            // The route goes with the last set that has the topic.
-            Err(Error::TopicNotFound { .. }) => {
-                return self.expect_all_sets(Needs::AnyMember).await;
-            }
-            route => route?,
+        let routed = match self.admin.topic_route(topic).await {
+            Err(Error::TopicNotFound { .. }) => Vec::new(),
+            route => route?.data.broker_datas.clone(),
         };
-        let info = self.topology().await?.info;
-        for set in &route.data.broker_datas {
-            self.reach
-                .note_sets(&info, set.cluster.as_deref(), Needs::AnyMember);
+        let topology = self.topology().await?;
+        // The route goes with the last set that has the topic.
+        if routed.is_empty() {
+            self.reach.note_sets(&topology.info, None, Needs::AnyMember);
         }
+        for set in &routed {
+            self.reach
+                .note_sets(&topology.info, set.cluster.as_deref(), Needs::AnyMember);
+        }
+        let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
+        let others = sets
+            .filter(|(name, _)| routed.iter().all(|set| set.broker_name != **name))
+            .filter_map(|(name, set)| Some((name, set.master()?)));
+        let others = Vec::from_iter(others);
+        self.all(&others, |(set, master)| {
+            self.note_outsider(set, master, topic)
+        })
+        .await;
         Ok(())
+    }
+
+    /// Routes leave out a set that is outside its cluster's catalog, whatever messages it has.
+    async fn note_outsider(&self, set: &str, master: &str, topic: &str) {
+        let report = self.admin.catalog_standing(master).await;
+        if !report.is_ok_and(|report| report.standing == Standing::Outside) {
+            return;
+        }
+        let stats = self.admin.topic_stats_at(master, topic).await;
+        if !stats.is_err_and(|error| error.code() == Some(response::TOPIC_NOT_EXIST)) {
+            self.reach.note(set, &format!("it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join {set}` admits it"));
+        }
     }
 
     /// The address of a broker. `broker` is an address, or the name of a master.

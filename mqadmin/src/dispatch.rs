@@ -1,5 +1,6 @@
 //! Finds the command that a line means. `topic create Orders` is a noun's verb, while `topic create -t Orders` spells `updateTopic`.
 
+use clap::Command;
 use clap::error::ErrorKind;
 
 use crate::arguments::normalise;
@@ -10,7 +11,7 @@ use crate::failure::Failure;
 use crate::parse::parse;
 
 /// The words that other tools have for the same verb.
-const SYNONYMS: &[&[&str]] = &[
+pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
     &[
         "describe", "info", "show", "get", "status", "lag", "current",
@@ -25,49 +26,75 @@ const SYNONYMS: &[&[&str]] = &[
     &["health", "check"],
     &["use", "select", "switch"],
     &["unset", "unselect", "clear"],
+    &["search", "find", "query", "grep"],
+    &["pause", "suspend"],
+    &["resume", "unpause"],
+    &["replay", "redrive", "retry", "resend"],
+    &["elect", "promote", "failover"],
+    &["grant", "allow"],
 ];
 
 /// A command, and the words after its name.
 pub(crate) struct Call<'w> {
     pub(crate) spec: &'static CommandSpec,
+    /// What help and errors call the command: the noun and the verb, if those were typed.
+    pub(crate) name: String,
     pub(crate) words: &'w [String],
 }
 
 impl Call<'_> {
+    pub(crate) fn parser(&self) -> Command {
+        self.spec.to_clap_as(&self.name)
+    }
+
     fn check(&self) -> Result<(), Failure> {
-        let parser = self.spec.to_clap();
+        let parser = self.parser();
         let line = normalise(&parser, self.words);
         parse(parser, &line).map(drop)
     }
 }
 
-pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<&'static CommandSpec> {
+/// The verb that a word means, and its command.
+pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static CommandSpec)> {
     let word = word.to_ascii_lowercase();
     let synonyms = SYNONYMS.iter().find(|words| words.contains(&word.as_str()));
     let synonym =
         || verbs(noun).find(|(verb, _)| synonyms.is_some_and(|words| words.contains(verb)));
-    let found = verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym);
-    found.map(|(_, spec)| spec)
+    verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
 }
 
 pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
-    let flat = called(line).map(|(spec, words)| Call { spec, words });
+    let flat = called(line).map(|(spec, words)| Call {
+        spec,
+        name: spec.name.to_owned(),
+        words,
+    });
     let [first, second, words @ ..] = line else {
         return flat;
     };
-    let find = |noun: &str, verb: &str| verb_of(Noun::named(noun)?, verb);
-    let Some(spec) = find(first, second).or_else(|| find(second, first)) else {
-        return flat;
+    let find = |noun: &str, verb: &str| {
+        let noun = Noun::named(noun)?;
+        let (verb, spec) = verb_of(noun, verb)?;
+        let name = format!("{} {verb}", noun.name);
+        Some(Call { spec, name, words })
     };
-    let verb = Call { spec, words };
-    let Some(flat) = flat else {
+    let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
+        // `groups` is a flat command too, but in `groups lst` the verb is wrong.
+        let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
+        return flat.filter(|flat| !is_wrong_verb || flat.words == words);
+    };
+    let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
+    else {
         return Some(verb);
     };
     // Scripts rely on every line that a flat command takes.
     if flat.check().is_ok() {
         return Some(flat);
     }
-    let is_exact = spec.name.eq_ignore_ascii_case(&format!("{first} {second}"));
+    let is_exact = verb
+        .spec
+        .name
+        .eq_ignore_ascii_case(&format!("{first} {second}"));
     let begins_with_name = words.first().is_some_and(|word| !word.starts_with('-'));
     let is_verb = match verb.check() {
         Ok(()) => true,
@@ -80,50 +107,15 @@ pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
 }
 
 #[cfg(test)]
+mod advice;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::commands::nouns::NOUNS;
 
     fn words(line: &str) -> Vec<String> {
         line.split(' ').map(str::to_owned).collect()
-    }
-
-    /// Advice has placeholders and leaves options out, so only unknown commands and options count.
-    fn is_known(advice: &str) -> bool {
-        let line = words(advice);
-        let Some(call) = resolve(&line) else {
-            let is_placeholder = |word: &String| {
-                !word.chars().all(|letter| letter.is_ascii_alphabetic())
-                    || *word == word.to_uppercase()
-            };
-            let is_noun = Noun::named(&line[0]).is_some();
-            return line[0] == "help" || line.get(usize::from(is_noun)).is_none_or(is_placeholder);
-        };
-        !matches!(call.check(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
-    }
-
-    #[test]
-    fn each_command_that_errors_and_pages_advise_exists() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let parts = "README.md docs src broker client common filtersrv/src mqadmin namesrv proxy";
-        let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
-        let (mut count, mut unknown) = (0, Vec::new());
-        while let Some(path) = paths.pop() {
-            if path.is_dir() {
-                paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
-            }
-            let text = std::fs::read_to_string(&path).unwrap_or_default();
-            for rest in text.split(concat!("`", "mqadmin ")).skip(1) {
-                let advice = rest.split(['`', '\n', '|']).next().unwrap();
-                count += 1;
-                // One page shows what a typing mistake leads to.
-                if !is_known(advice) && advice != "updateTopik" {
-                    unknown.push(format!("{}: {advice}", path.display()));
-                }
-            }
-        }
-        assert!(count > 300 && unknown.is_empty(), "{count}: {unknown:#?}");
-        assert!(!is_known("topic grow T") && !is_known("topic alter T --size 1"));
     }
 
     #[test]
@@ -137,6 +129,16 @@ mod tests {
                 assert_eq!(call.spec.name, spec.name);
                 call.check().unwrap();
             }
+        }
+    }
+
+    #[cfg(feature = "console")]
+    #[test]
+    fn the_commands_that_the_console_shows_are_valid() {
+        for line in crate::console::example_lines() {
+            let call = resolve(&line).unwrap();
+            assert!(call.check().is_ok(), "{line:?}");
+            assert_eq!(crate::command_list::verb_for(&call.name), None, "{line:?}");
         }
     }
 
@@ -164,6 +166,10 @@ mod tests {
             ("cluster info", "status"),
             ("cluster health", "clusterDiagnose"),
             ("profile create local", "context add"),
+            ("dead-letters redrive G --all", "dlq replay"),
+            ("topic find T -k 1", "topic search"),
+            ("broker failover a", "broker elect"),
+            ("quota status", "quotaStatus"),
         ] {
             assert_eq!(resolve(&words(typed)).unwrap().spec.name, meant, "{typed}");
         }

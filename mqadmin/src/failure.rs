@@ -95,8 +95,22 @@ impl Failure {
     pub(crate) fn at_reached_sets(self) -> Self {
         match self {
             Self::NotFound(text) => Self::NotFoundSoFar(text),
+            other if other.is_missing_route() => Self::NotFoundSoFar(other.describe()),
             other => other,
         }
+    }
+
+    /// Whether the name servers know no such topic or group, which they also say while its brokers are down.
+    pub(crate) fn is_missing_route(&self) -> bool {
+        let error = match self {
+            Self::Client(Error::SendFailed { source, .. }) => &**source,
+            Self::Client(error) => error,
+            _ => return false,
+        };
+        matches!(
+            error,
+            Error::TopicNotFound { .. } | Error::GroupNotFound { .. }
+        )
     }
 
     pub(crate) fn status(&self) -> u8 {
@@ -231,16 +245,14 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::TopicNotFound { .. } => {
             "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
         }
-        Error::GroupNotFound { .. } => {
-            "`mqadmin group list` lists the groups of all brokers, `mqadmin consumerProgress` those that consume"
-        }
+        Error::GroupNotFound { .. } => "`mqadmin group list` lists the groups of all brokers",
         Error::FilterNotFound { .. } => {
-            "`mqadmin filterVersions` and `filterAttachments` show the deployed filters"
+            "`mqadmin filter versions` shows the deployed filters, and `mqadmin filter describe NAME` their groups"
         }
         Error::BrokerNotFound { .. } => "`mqadmin cluster list` shows the brokers",
         Error::Invalid {
             what: "message id", ..
-        } => "`mqadmin queryMsgByKey` prints the ids of messages",
+        } => "`mqadmin topic search TOPIC` prints the ids of messages",
         Error::Call(_) => {
             "check that the broker is running and that its brokerIP1 is reachable from here"
         }
@@ -257,7 +269,7 @@ fn advice(error: &Error) -> Option<&'static str> {
                 "start the missing slaves; `mqadmin haStatus` shows them"
             }
             RefusalKind::Quota => {
-                "send more slowly, or raise the quota; `mqadmin quotaStatus` shows its use"
+                "send more slowly, or raise the quota; `mqadmin quota list` shows its use"
             }
             RefusalKind::Unconfirmed => {
                 "`mqadmin haStatus` shows the slaves; repeat the command when they are in sync"
@@ -269,7 +281,7 @@ fn advice(error: &Error) -> Option<&'static str> {
                 "the server does not know this request: it is of another kind or an older version. -n takes the port of a name server, usually 9876, and -b that of a broker, usually 10911"
             }
             response::CONSUMER_NOT_ONLINE => {
-                "`mqadmin consumerProgress` lists the groups and how many members are connected"
+                "`mqadmin group describe GROUP` shows the members that are connected"
             }
             response::SYSTEM_BUSY => "try again: the broker is busy",
             response::SERVICE_NOT_AVAILABLE => {
@@ -277,7 +289,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             }
             _ if let Some(cause) = Cause::of(error) => return remedy(cause),
             response::NO_PERMISSION => {
-                "see the permission of topic and broker (`mqadmin topicRoute -l`)"
+                "see the permission of topic and broker (`mqadmin topic describe TOPIC`)"
             }
             _ => return None,
         },
@@ -296,13 +308,13 @@ fn remedy(cause: Cause) -> Option<&'static str> {
         Cause::AccessControlOff => "set aclEnable=true in the broker's file and start it again",
         Cause::FixedKey => "such keys are changed in the file only, with a restart",
         Cause::UserDenied => {
-            "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `createAcl` or `updateUser`"
+            "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `user grant` or `user alter`"
         }
         Cause::UnknownKey => {
-            "`mqadmin getBrokerConfig -b` and `mqadmin getNamesrvConfig` show the keys"
+            "`mqadmin broker describe BROKER` and `mqadmin getNamesrvConfig` show the keys"
         }
         Cause::WrongQueue | Cause::Missing(Item::Queue) => {
-            "`mqadmin topicStatus -t` shows the queues"
+            "`mqadmin topic describe TOPIC` shows the queues"
         }
         Cause::Missing(Item::ConsumerGroup) => {
             "`mqadmin group list` lists the groups of all brokers"
@@ -311,7 +323,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
             "`mqadmin producer -b` lists the producers of a broker"
         }
         Cause::Missing(Item::Member) => {
-            "`mqadmin consumerConnection -g` lists the members of a group"
+            "`mqadmin group describe GROUP` lists the members of a group"
         }
         Cause::AccountDenied => {
             "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"

@@ -2,27 +2,72 @@
 
 use minimq_common::similar::most_similar;
 
-use crate::command_list::{families, similar, verbs};
+use crate::command_list::{families, similar, verb_for, verbs};
 use crate::commands::nouns::{NOUNS, Noun, Verb};
-use crate::dispatch::verb_of;
+use crate::dispatch::{SYNONYMS, verb_of};
+
+// The page describes a build with all commands.
+#[cfg(all(test, feature = "console"))]
+mod reference;
+
+const VERBS_PER_LINE: usize = 9;
+
+/// A verb, and guesses that come close to it. They may mean something else, so the verb is only suggested.
+const RELATED: &[(&str, &[&str])] = &[
+    ("list", &["describe", "show", "get", "info", "count"]),
+    (
+        "describe",
+        &[
+            "offsets",
+            "members",
+            "config",
+            "stats",
+            "rights",
+            "permissions",
+            "policies",
+            "size",
+        ],
+    ),
+    ("set", &["create", "add", "limit"]),
+    (
+        "alter",
+        &[
+            "config", "change", "modify", "passwd", "password", "disable", "enable",
+        ],
+    ),
+    ("delete", &["drop", "destroy"]),
+    ("unset", &["delete", "rm", "remove"]),
+    (
+        "discard",
+        &["delete", "rm", "remove", "drop", "purge", "clear"],
+    ),
+    ("purge", &["clear", "truncate", "empty"]),
+    ("resize", &["scale", "grow", "shrink", "add-partitions"]),
+    ("consume", &["peek", "cat", "print", "messages"]),
+    ("show", &["peek", "read", "view", "consume", "search"]),
+    ("seek", &["replay", "rewind", "skip"]),
+    ("pause", &["stop", "disable"]),
+    ("resume", &["start", "enable"]),
+    ("grant", &["deny", "acl", "permit"]),
+    ("health", &["doctor"]),
+];
 
 /// Fits a terminal of 80 columns and 24 lines.
 pub(crate) fn overview() -> String {
     let nouns = String::from_iter(NOUNS.iter().map(|noun| {
         let verbs = Vec::from_iter(noun.verbs.iter().map(Verb::word));
-        format!("  {:<8} {}\n", noun.name, verbs.join(" "))
+        let lines = Vec::from_iter(verbs.chunks(VERBS_PER_LINE).map(|line| line.join(" ")));
+        format!("  {:<8} {}\n", noun.name, lines.join("\n           "))
     }));
     format!(
         "usage: mqadmin NOUN VERB [NAME] [-n HOST:PORT | --context NAME] [--json]
 
-{nouns}
-  status, top, console   Watch the cluster, here or in a browser
+{nouns}  status, top, console   Watch the cluster, here or in a browser
   export, diff, apply    Keep its topics, groups and users in a YAML file
   backup, restore        Copy a broker's data, and bring it back
 
 Examples:
   mqadmin topic create Orders --queues 4 --set reserve.time=30d
-  mqadmin topic produce Orders hello
   mqadmin group describe billing
 
 'mqadmin NOUN' explains the verbs, and 'mqadmin NOUN VERB --help' the options.
@@ -59,20 +104,92 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
             .map(|meant| format!(" Did you mean {meant}?"))
             .unwrap_or_default()
     };
-    if let (Some(noun), Some(word)) = (Noun::named(name), words.get(1)) {
-        let meant = most_similar(word, noun.verbs.iter().map(Verb::word));
-        let meant = question(meant.map(|verb| format!("{} {verb}", noun.name)));
+    let word = words.get(1).map(|word| word.to_ascii_lowercase());
+    if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
+        let meant = near_verb(noun, word)
+            .or_else(|| with_any_noun(word).filter(|_| nouns_with(word) == 1))
+            .or_else(|| similar(&format!("{}{word}", noun.name)).map(taught_name));
+        let meant = question(meant);
         let mut lines = vec![format!("The sub command {name} {word} not exist.{meant}")];
         lines.extend(of_noun(noun).lines().map(str::to_owned));
         return lines;
     }
-    let with_verb = NOUNS.iter().find(|noun| verb_of(noun, name).is_some());
-    let near = || most_similar(name, NOUNS.iter().map(|noun| noun.name)).or_else(|| similar(name));
-    let meant = with_verb
-        .map(|noun| format!("{} {name}", noun.name))
-        .or_else(|| near().map(str::to_owned));
+    let misspelt = || {
+        let noun = Noun::named(nearest(name, NOUNS.iter().flat_map(Noun::names).collect())?)?;
+        let with_verb = word.as_ref().and_then(|word| near_verb(noun, word));
+        Some(with_verb.unwrap_or_else(|| noun.name.to_owned()))
+    };
+    let by_verb = || {
+        word.as_ref()
+            .filter(|word| nouns_with(word) == 1)
+            .and_then(|word| with_any_noun(word))
+    };
+    let related = || NOUNS.iter().find_map(|noun| near_verb(noun, name));
+    let meant = with_any_noun(name)
+        .or_else(misspelt)
+        .or_else(by_verb)
+        .or_else(|| {
+            similar(name).map(|flat| {
+                if is_flat(name) {
+                    flat.to_owned()
+                } else {
+                    taught_name(flat)
+                }
+            })
+        })
+        .or_else(related);
     vec![
         format!("The sub command {name} not exist.{}", question(meant)),
-        "  try: mqadmin help".to_owned(),
+        "  try: mqadmin --help".to_owned(),
     ]
+}
+
+/// Someone who types `topicRout` wants the flat command and its options.
+fn is_flat(typed: &str) -> bool {
+    typed.contains(char::is_uppercase)
+}
+
+fn taught_name(flat: &str) -> String {
+    verb_for(flat).unwrap_or_else(|| flat.to_owned())
+}
+
+/// The noun with its verb that is nearest in meaning or in spelling.
+fn near_verb(noun: &Noun, word: &str) -> Option<String> {
+    let own = || noun.verbs.iter().map(Verb::word);
+    let related = RELATED
+        .iter()
+        .find(|(verb, guesses)| guesses.contains(&word) && own().any(|own| own == *verb));
+    let synonyms = SYNONYMS.iter().copied().flatten().copied();
+    let known = own().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
+    let near = related
+        .map(|(verb, _)| *verb)
+        .or_else(|| nearest(word, known.collect()))?;
+    Some(format!("{} {}", noun.name, verb_of(noun, near)?.0))
+}
+
+fn nearest(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
+    let letters = |word: &str| {
+        let mut letters = Vec::from_iter(word.chars());
+        letters.sort_unstable();
+        letters
+    };
+    // Swapped letters count as two mistakes, which is too many in a short word.
+    let swapped = known
+        .iter()
+        .copied()
+        .find(|known| letters(known) == letters(word));
+    swapped.or_else(|| most_similar(word, known))
+}
+
+fn nouns_with(verb: &str) -> usize {
+    NOUNS
+        .iter()
+        .filter(|noun| verb_of(noun, verb).is_some())
+        .count()
+}
+
+/// The first noun that has this verb, with the verb.
+fn with_any_noun(verb: &str) -> Option<String> {
+    let noun = NOUNS.iter().find(|noun| verb_of(noun, verb).is_some())?;
+    Some(format!("{} {verb}", noun.name))
 }

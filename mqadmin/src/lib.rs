@@ -25,6 +25,7 @@ mod credentials;
 mod dispatch;
 mod failure;
 mod help;
+mod idle_options;
 mod operations;
 mod parse;
 mod period;

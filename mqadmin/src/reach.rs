@@ -82,7 +82,7 @@ impl Reach {
         }
     }
 
-    fn note(&self, set: &str, reason: &str) {
+    pub(crate) fn note(&self, set: &str, reason: &str) {
         self.unreached
             .borrow_mut()
             .insert(set.to_owned(), reason.to_owned());

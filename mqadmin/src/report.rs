@@ -71,6 +71,18 @@ impl Report {
         self
     }
 
+    pub(crate) fn json(&self) -> &Value {
+        &self.json
+    }
+
+    /// Adds a field to a JSON object.
+    pub(crate) fn with_field(mut self, name: &str, value: Value) -> Self {
+        if let Some(fields) = self.json.as_object_mut() {
+            fields.insert(name.to_owned(), value);
+        }
+        self
+    }
+
     /// Replaces the JSON value by one that contains it.
     pub(crate) fn wrap_json(mut self, wrap: impl FnOnce(Value) -> Value) -> Self {
         self.json = wrap(self.json);
@@ -88,10 +100,9 @@ impl Report {
             self = self.line("");
         }
         self.blocks.extend(part.blocks);
-        if let Some(fields) = self.json.as_object_mut() {
-            fields.insert(name.to_owned(), part.json);
-        }
-        self.missing(part.partly).with_warnings(part.warnings)
+        self.with_field(name, part.json)
+            .missing(part.partly)
+            .with_warnings(part.warnings)
     }
 
     /// Removes the text.

@@ -1,5 +1,6 @@
 //! Runs the program, from its arguments to its exit status.
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
@@ -11,7 +12,9 @@ use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::dispatch::{Call, resolve};
 use crate::failure::Failure;
+use crate::idle_options::idle_options;
 use crate::parse::parse;
+use crate::reach::Needs;
 use crate::report::{print, warn};
 use crate::tls::TlsKeys;
 use crate::{help, plan, question};
@@ -28,6 +31,7 @@ pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
 fn main(arguments: &[String]) -> u8 {
     let words = Vec::from_iter(arguments.iter().map(String::as_str));
     match words[..] {
+        [] if std::io::stdout().is_terminal() => show(&help::overview()),
         [] | ["help"] => show(&help::flat_commands()),
         ["-h" | "--help"] => show(&help::overview()),
         ["-V" | "--version" | "version"] => {
@@ -64,7 +68,7 @@ fn leading_len(words: &[&str]) -> usize {
 /// `leading` has the options that stood before the command.
 fn call(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
-        Some(Call { spec, words }) => finish(spec, perform(spec, &[leading, words].concat())),
+        Some(call) => finish(&call.name, perform(&call, leading)),
         None => without_command(line),
     }
 }
@@ -91,16 +95,16 @@ fn without_command(words: &[String]) -> u8 {
 fn help_for(words: &[String]) -> u8 {
     match resolve(&[words, &["--help".to_owned()]].concat()) {
         Some(call) => {
-            let _ = call.spec.to_clap().print_help();
+            let _ = call.parser().print_help();
             0
         }
         None => without_command(words),
     }
 }
 
-fn perform(spec: &CommandSpec, words: &[String]) -> Outcome {
-    let parser = spec.to_clap();
-    let line = normalise(&parser, words);
+fn perform(call: &Call<'_>, leading: &[String]) -> Outcome {
+    let (spec, parser) = (call.spec, call.parser());
+    let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line)?;
     let mut common = CommonArgs::from_arg_matches(&matches)?;
     // A broken context must not stop the commands that repair it.
@@ -110,21 +114,24 @@ fn perform(spec: &CommandSpec, words: &[String]) -> Outcome {
     if question::is_wanted(&common) {
         confirm(spec, &common, &matches)?;
     }
+    for idle in idle_options(spec, &common, &line) {
+        warn(&format!("mqadmin {}: warning: {idle}", call.name));
+    }
     let form = common.form();
-    let report = execute(spec, common, &matches)?;
+    let report = execute(call, common, &matches)?;
     print(&report.to_string_in(form, false))?;
     Ok(report)
 }
 
 /// Prints warnings and errors, and returns the exit status.
-fn finish(spec: &CommandSpec, outcome: Outcome) -> u8 {
+fn finish(name: &str, outcome: Outcome) -> u8 {
     match outcome {
         Ok(report) => {
             for warning in report.warnings() {
-                warn(&format!("mqadmin {}: warning: {warning}", spec.name));
+                warn(&format!("mqadmin {name}: warning: {warning}"));
             }
             for missing in report.not_done() {
-                warn(&format!("mqadmin {}: {missing}", spec.name));
+                warn(&format!("mqadmin {name}: {missing}"));
             }
             if report.not_done().is_empty() {
                 0
@@ -143,8 +150,7 @@ fn finish(spec: &CommandSpec, outcome: Outcome) -> u8 {
             let described = failure.describe();
             let mut lines = described.lines();
             warn(&format!(
-                "mqadmin {}: {}",
-                spec.name,
+                "mqadmin {name}: {}",
                 lines.next().unwrap_or_default()
             ));
             lines.for_each(|line| warn(&format!("    {line}")));
@@ -152,14 +158,15 @@ fn finish(spec: &CommandSpec, outcome: Outcome) -> u8 {
                 warn(&format!("  try: {advice}"));
             }
             if matches!(failure, Failure::Usage(_) | Failure::Value { .. }) {
-                warn(&format!("  see: mqadmin help {}", spec.name));
+                warn(&format!("  see: mqadmin help {name}"));
             }
             failure.status()
         }
     }
 }
 
-fn execute(spec: &CommandSpec, common: CommonArgs, matches: &ArgMatches) -> Outcome {
+fn execute(call: &Call<'_>, common: CommonArgs, matches: &ArgMatches) -> Outcome {
+    let name = &call.name;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -167,14 +174,18 @@ fn execute(spec: &CommandSpec, common: CommonArgs, matches: &ArgMatches) -> Outc
     let outcome = runtime.block_on(async {
         let tls = TlsKeys::of(&common)?;
         let cx = Context::connect(common, &tls).await?;
-        let outcome = outcome_of(spec, &cx, matches).await;
+        let outcome = outcome_of(call.spec, &cx, matches).await;
+        if outcome.as_ref().is_err_and(Failure::is_missing_route) {
+            // A route goes with the last set that has it. If the sets cannot be read, the first failure says enough.
+            let _ = cx.expect_all_sets(Needs::AnyMember).await;
+        }
         // A command that has failed has no report that could name them.
         let unreached = cx.reach.take_unreached();
         for set in &unreached {
-            warn(&format!("mqadmin {}: {set}", spec.name));
+            warn(&format!("mqadmin {name}: {set}"));
         }
         for master in cx.admin.masters_without_slave() {
-            warn(&format!("mqadmin {}: warning: {master} has no slave in sync, so the change is on that broker only", spec.name));
+            warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker only"));
         }
         outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.at_reached_sets() })
     });
@@ -246,15 +257,6 @@ mod tests {
         ] {
             let words = Vec::from_iter(line.split(' '));
             assert_eq!(normal(&words), words);
-        }
-    }
-
-    #[cfg(feature = "console")]
-    #[test]
-    fn the_commands_that_the_console_shows_are_valid() {
-        for line in crate::console::example_lines() {
-            let (spec, _) = called(&line).unwrap();
-            assert!(parse(spec.to_clap(), &line).is_ok(), "{line:?}");
         }
     }
 

@@ -10,6 +10,8 @@ use crate::failure::Failure;
 use crate::reach::Needs;
 use crate::topology::CatalogView;
 
+const NO_BROKER: &str = "the name servers know no broker: see that mqbroker runs";
+
 /// One broker, or those of a cluster.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Target {
@@ -135,7 +137,7 @@ impl Target {
             return Ok(vec![cx.broker_addr(broker).await?]);
         }
         let Some(cluster) = &self.cluster else {
-            return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; mqadmin clusterList shows them)".to_owned()));
+            return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; `mqadmin cluster list` shows them)".to_owned()));
         };
         let places = cx.reachable(Some(cluster), needs).await?;
         if places.is_empty() {
@@ -162,7 +164,7 @@ impl Target {
         });
         if brokers.is_empty() && self.is_given() {
             return Err(Failure::NotFound(format!(
-                "none of these brokers has topic {topic}: `mqadmin topicRoute -t {topic} -l` shows those that do"
+                "none of these brokers has topic {topic}: `mqadmin topic describe {topic}` shows those that do"
             )));
         }
         Ok(brokers.into_iter().map(|(_, addr)| addr).collect())
@@ -174,12 +176,29 @@ pub(crate) async fn only_cluster(cx: &Context) -> Result<String, Failure> {
     let info = cx.admin.cluster_info_with_absent_sets().await?;
     match &Vec::from_iter(info.cluster_addr_table.keys().cloned())[..] {
         [cluster] => Ok(cluster.clone()),
-        [] => Err(Failure::Unreached(
-            "the name servers know no broker: see that mqbroker runs".to_owned(),
-        )),
+        [] => Err(Failure::Unreached(NO_BROKER.to_owned())),
         clusters => Err(Failure::Usage(format!(
             "there are several clusters: choose {} with -c",
             clusters.join(" or ")
+        ))),
+    }
+}
+
+/// The master of the only broker set, or else a slave. Sets that are down count too.
+pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> {
+    let info = cx.topology().await?.info;
+    match Vec::from_iter(
+        info.cluster_addr_table
+            .values()
+            .flatten()
+            .map(String::as_str),
+    )[..]
+    {
+        [set] if info.broker_addr_table.contains_key(set) => cx.broker_addr(set).await,
+        [] | [_] => Err(Failure::Unreached(NO_BROKER.to_owned())),
+        ref sets => Err(Failure::Usage(format!(
+            "there are several broker sets: choose {} with -b",
+            sets.join(" or ")
         ))),
     }
 }

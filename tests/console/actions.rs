@@ -8,6 +8,7 @@ use minimq_testkit::wait::until_async;
 
 use super::pages::link;
 use super::scene::{Console, HOSTILE, Scene};
+use super::settings::run;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_is_created_once_and_gets_a_message() {
@@ -20,7 +21,7 @@ async fn a_topic_is_created_once_and_gets_a_message() {
     ];
     let (asked, done) = console.act("/create-topic", &fields).await;
     assert!(
-        asked.contains("mqadmin updateTopic --topic=Fresh") && asked.contains(" -n "),
+        asked.contains("mqadmin topic create Fresh") && asked.contains(" -n "),
         "{asked}"
     );
     done.says("Done. Topic Fresh was created on 2 brokers.");
@@ -229,4 +230,27 @@ async fn only_destructive_buttons_are_marked() {
         labels.dedup();
         assert_eq!(labels, expected, "{target}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_has_never_had_a_member_is_reset() {
+    let scene = Scene::start().await;
+    for line in [
+        "group create planned",
+        "group seek planned --to end -t Orders",
+    ] {
+        run(&scene, line);
+    }
+    let fields = [
+        ("group", "planned"),
+        ("topic", "Orders"),
+        ("time", "beginning"),
+    ];
+    let (asked, done) = scene.console.act("/reset-group", &fields).await;
+    assert!(asked.contains("<b>41 messages</b> again"), "{asked}");
+    done.says("Group planned was reset to beginning");
+    assert!(
+        asked.contains("mqadmin group seek planned --topic=Orders --to=beginning -n "),
+        "{asked}"
+    );
 }

@@ -5,7 +5,7 @@ use minimq_protocol::body::TopicConfig;
 use super::scene::{Scene, tool};
 
 /// Runs `mqadmin`, and returns what it prints.
-fn run(scene: &Scene, line: &str) -> String {
+pub(super) fn run(scene: &Scene, line: &str) -> String {
     let mut command = tool(scene.cluster.name_server());
     let output = command.args(line.split(' ')).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");

@@ -115,7 +115,7 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
         ("deadLetterDiscard -g G --end someday", 1, "not a time"),
         ("deadLetterReplay -g G -k bad2", 5, "matches"),
         ("deadLetterList -g Nobody", 5, "Nobody"),
-        ("deadLetterList -k bad1", 1, "-g"),
+        ("deadLetterList -k bad1", 1, "need a group"),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");

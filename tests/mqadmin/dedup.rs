@@ -25,7 +25,7 @@ fn send_with_a_dedup_id_stores_once_and_a_deliberate_resend_is_stored_again() {
     for topic in ["T", "Missing"] {
         assert!(
             lab.fails(&format!("send {topic} a --dedup-id 17"), 1)
-                .contains("+dedup.window=")
+                .contains("--set dedup.window=")
         );
     }
     lab.ok("updateTopic --patch -c DefaultCluster -t T -a +dedup.window=600");

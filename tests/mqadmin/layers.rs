@@ -37,6 +37,7 @@ const MODULES: &[&str] = &[
     "command_list",
     "dispatch",
     "help",
+    "idle_options",
     "run",
 ];
 

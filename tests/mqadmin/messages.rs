@@ -83,7 +83,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
     let err = lab.fails("queryMsgByOffset -t Found -b broker-a -i 1 -o 7", 5);
     assert!(err.contains("ends before 1"), "{err}");
     let err = lab.fails("queryMsgById -i nonsense", 1);
-    assert!(err.contains("queryMsgByKey"), "{err}");
+    assert!(err.contains("topic search"), "{err}");
     assert!(
         lab.fails("queryMsgByUniqueKey -t Found -i NOSUCH", 5)
             .contains("CODE: 208")

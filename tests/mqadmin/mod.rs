@@ -57,4 +57,5 @@ mod unreached;
 mod usage;
 mod users;
 mod values;
+mod verbs;
 mod where_expressions;

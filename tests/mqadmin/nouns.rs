@@ -32,11 +32,27 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
     assert!(help.contains("'mqadmin help'") && help.contains("export, diff, apply"));
     assert_eq!(bare("version").out, bare("--version").out);
     assert!(bare("topic").out.contains("\n  alter "));
+    let of_alias = bare("cluster health --help").out;
+    assert!(
+        of_alias.contains("usage: mqadmin cluster health") && !of_alias.contains("clusterDiagnose"),
+        "{of_alias}"
+    );
     assert!(bare("help topic create").out.contains("--queues"));
     for (guess, answer) in [
         ("topic craete T", "Did you mean topic create?"),
         ("topic add-partitions T", "queues (partitions)"),
         ("pub T hello", "Did you mean topic pub?"),
+        ("topci list", "Did you mean topic list?"),
+        ("groups lst", "Did you mean group list?"),
+        ("topic serach T", "Did you mean topic search?"),
+        ("group replay G", "Did you mean group seek?"),
+        ("group stop G", "Did you mean group pause?"),
+        ("dlq purge G", "Did you mean dlq discard?"),
+        ("quota show", "Did you mean quota list?"),
+        ("cluster elect", "Did you mean broker elect?"),
+        ("acl grant U", "Did you mean user grant?"),
+        ("message search T", "Did you mean topic search?"),
+        ("diagnose", "Did you mean cluster health?"),
         ("topic create T -c a=1", "use --set a=1"),
     ] {
         let run = bare(guess);

@@ -94,7 +94,7 @@ fn queries_take_a_period_a_limit_and_a_character_set() {
             .contains("6669727374")
     );
     for (line, remedy) in [
-        ("queryMsgByKey -t T -k key -p T", "findMessages"),
+        ("queryMsgByKey -t T -k key -p T", "topic search"),
         ("queryMsgByKey -t T -k key -l last", "--end"),
         ("printMsg -t T -l Parent", "light message queues"),
         ("cleanBrokerMetadata -bn broker-a -b 1 -l", "stop it"),

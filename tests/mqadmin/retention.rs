@@ -286,13 +286,13 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
         &folder.path().join("new"),
     );
     WAIT.until("the diagnosis", || {
-        diagnosis(&lab).contains("`mqadmin archiveAdopt -b broker-a`")
+        diagnosis(&lab).contains("`mqadmin archive adopt -b broker-a`")
     });
     lab.ok("archiveAdopt -b broker-a --dry-run");
     assert_eq!(status(&lab)["readOnly"], true);
     assert!(
         lab.fails("archiveClean -b broker-a", 3)
-            .contains("archiveAdopt")
+            .contains("archive adopt")
     );
 
     lab.ok("archiveAdopt -b broker-a");

@@ -152,6 +152,10 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
             "consumerProgress -g G",
             "deadLetterList",
             "deadLetterReplay -g G --all",
+            "dlq show G",
+            "topic search T -k key",
+            "group pause G",
+            "quota set topic T send.rate=5",
         ],
     );
     let run = lab.line("clusterDiagnose --check");
@@ -168,4 +172,29 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
     stop_second_master(&lab);
     lab.ok("updateNamesrvConfig -k absentBrokerKeepTime -v 0");
     WAIT.until("the set to be forgotten", is_complete);
+}
+
+#[test]
+fn a_topic_whose_set_is_down_is_not_reported_as_missing() {
+    let lab = two_sets(1);
+    lab.ok("topic create Solo -b broker-b");
+    lab.fails("topic consume Typo", 5);
+    stop_second_master(&lab);
+    for line in [
+        "topic consume Solo",
+        "topic produce Solo x -b broker-b",
+        "topic tail Solo",
+        "topic search Solo -k key",
+        "topicRoute -t Solo",
+    ] {
+        let said = lab.fails(line, 4);
+        assert!(
+            said.contains("broker-b was not reached") && !said.contains("topic create"),
+            "{line}: {said}"
+        );
+    }
+    assert!(
+        lab.fails("backup /dev/null/none", 1)
+            .contains("broker-a or broker-b")
+    );
 }

@@ -362,14 +362,14 @@ fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
 fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     let (host, port) = addr.rsplit_once(':')?;
     let host = host.trim_matches(['[', ']']);
-    let undo = format!("To undo this: mqadmin updateBrokerConfig -b {addr} -k {key} -v");
+    let undo = format!("To undo this: mqadmin broker alter {addr} --set {key}=");
     match key {
         "listenPort" if value != port => Some(format!(
             "routes name port {value} at once, but the broker listens on its old port until it is restarted. Until then, clients \
-             reach it only if the new port is forwarded. {undo} {port}"
+             reach it only if the new port is forwarded. {undo}{port}"
         )),
         "brokerIP1" if value != host => Some(format!(
-            "routes name {value} at once, so clients must be able to reach the broker there. {undo} {host}"
+            "routes name {value} at once, so clients must be able to reach the broker there. {undo}{host}"
         )),
         _ => None,
     }

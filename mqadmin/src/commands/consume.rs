@@ -8,6 +8,7 @@ use clap::Args;
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, StartFrom};
 use minimq_common::internal::escape_line;
+use minimq_protocol::perm;
 use serde_json::json;
 
 use super::shape::{message_json, message_line};
@@ -194,6 +195,17 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let mut output = Output::of(args, cx.form)?;
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
+    for set in route
+        .data
+        .queue_datas
+        .iter()
+        .filter(|set| !perm::is_readable(set.perm))
+    {
+        cx.reach.warn(format!(
+            "the messages at {} are left out, because topic {topic} is not readable there (perm={})",
+            set.broker_name, set.perm
+        ));
+    }
     if let Some(path) = args
         .file
         .as_deref()

@@ -2,9 +2,11 @@
 //! handled.
 
 use clap::Args;
+use minimq_client::Delivery;
 use minimq_protocol::name;
 use serde_json::json;
 
+use super::shape::{body_text, describe, message_json};
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
@@ -64,7 +66,7 @@ struct Letters {
 }
 
 #[derive(Args)]
-struct DeadLetterListArgs {
+pub(super) struct DeadLetterListArgs {
     /// The consumer group; without it, how many each group has
     #[arg(short, long)]
     group: Option<String>,
@@ -76,7 +78,7 @@ struct DeadLetterListArgs {
 }
 
 #[derive(Args)]
-struct HandleArgs {
+pub(super) struct HandleArgs {
     /// The consumer group
     #[arg(short, long)]
     group: String,
@@ -85,6 +87,17 @@ struct HandleArgs {
     /// All of them, instead of a selection
     #[arg(long)]
     all: bool,
+}
+
+#[derive(Args)]
+pub(super) struct ShowArgs {
+    /// The consumer group
+    group: String,
+    #[command(flatten)]
+    letters: Letters,
+    /// Most dead letters, the oldest first
+    #[arg(long, default_value = "10", value_parser = within::<usize>(1..=1000))]
+    max: usize,
 }
 
 impl Letters {
@@ -126,11 +139,11 @@ const COLUMNS: &[Column<Letter>] = &[
     ("", "offsetId", |one| same(&*one.offset_id)),
 ];
 
-async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
+pub(super) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
     let (selection, max) = (args.letters.selection(), args.max.unwrap_or(DEFAULT_MAX));
     let Some(group) = args.group.as_deref() else {
         if !selection.is_all() || args.max.is_some() {
-            let why = "a selection and --max need a group: give it with -g";
+            let why = "a selection and --max need a group, as in `mqadmin dlq list GROUP`";
             return Err(Failure::Usage(why.to_owned()));
         }
         cx.expect_all_sets(Needs::AnyMember).await?;
@@ -146,21 +159,54 @@ async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
     let mut letters = all.oldest(cx, &selection, max + 1, &all.bar()).await?;
     let (total, more) = (all.count(), letters.len() > max);
     letters.truncate(max);
-    let hint = if more { " --max shows more." } else { "" };
     Ok(Report::default()
         .columns(&letters, COLUMNS)
         .wrap_json(
             |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
         )
-        .line(format!(
-            "{} of {}.{hint}",
-            letters.len(),
-            text::count(total, "dead letter")
-        ))
+        .line(summary(letters.len(), total, more))
         .missing(all.missing))
 }
 
-async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
+/// The oldest of the selected letters, in full.
+pub(super) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
+    let group = &args.group;
+    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    let all = DeadLetters::of(cx, group).await?;
+    let selection = args.letters.selection();
+    let mut letters = all
+        .oldest_as(cx, &selection, args.max + 1, &all.bar(), Delivery::clone)
+        .await?;
+    if letters.is_empty() && !selection.is_all() && all.missing.is_empty() {
+        return Err(all.none_matches(group));
+    }
+    let (total, more) = (all.count(), letters.len() > args.max);
+    letters.truncate(args.max);
+    let messages = Vec::from_iter(letters.iter().map(message_json));
+    let mut report =
+        Report::new(json!({ "group": group, "total": total, "more": more, "messages": messages }));
+    for message in &letters {
+        let letter = Letter::of(message);
+        let facts = [
+            ("Message ID:", letter.id),
+            ("Sent to:", letter.topic),
+            ("Attempts:", letter.attempts.to_string()),
+            ("Error:", letter.error.unwrap_or_else(|| "-".to_owned())),
+        ];
+        report = report.lines(facts.map(|(label, value)| format!("{label:<20} {value}")));
+        report = describe(report, message, body_text(message.body()).into_owned()).line("");
+    }
+    Ok(report
+        .line(summary(letters.len(), total, more))
+        .missing(all.missing))
+}
+
+fn summary(shown: usize, total: i64, has_more: bool) -> String {
+    let hint = if has_more { " --max shows more." } else { "" };
+    format!("{shown} of {}.{hint}", text::count(total, "dead letter"))
+}
+
+pub(super) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
     let (group, selection) = (&args.group, args.letters.selection());
     if selection.is_all() != args.all {
         return Err(Failure::Usage(

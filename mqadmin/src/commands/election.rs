@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 #[derive(Args)]
-struct ElectMasterArgs {
+pub(super) struct ElectMasterArgs {
     /// The slave's host:port, or a broker's name to choose its most up-to-date slave
     #[arg(short, long = "brokerAddr", alias = "brokerId")]
     broker: String,
@@ -52,6 +52,18 @@ struct ElectMasterArgs {
     /// Checks that the set is in this cluster
     #[arg(short, long = "clusterName")]
     cluster: Option<String>,
+}
+
+impl ElectMasterArgs {
+    pub(super) fn of_broker(broker: &str, force: bool) -> Self {
+        Self {
+            broker: broker.to_owned(),
+            force,
+            set: None,
+            controllers: None,
+            cluster: None,
+        }
+    }
 }
 
 #[derive(Args)]
@@ -147,7 +159,7 @@ async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failu
 /// A new master takes messages after that at the latest.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
+pub(super) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     let broker = &*candidate(cx, args).await?;
     let users = UsersOfSet::read(cx, broker).await;
     // Name servers that elect no masters know none.
@@ -282,7 +294,7 @@ async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
     let longest = ends.max_by_key(|(end, _)| *end);
     longest.map(|(_, place)| place.addr.clone()).ok_or_else(|| {
         Failure::NotFound(format!(
-            "broker {broker} has no slave that answers (mqadmin clusterList shows who is there: slaves have a BID above 0)"
+            "broker {broker} has no slave that answers (`mqadmin cluster list` shows who is there: slaves have a BID above 0)"
         ))
     })
 }

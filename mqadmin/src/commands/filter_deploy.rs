@@ -236,7 +236,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
         cx,
         change,
         &line,
-        "filterAttach gives that broker the version later",
+        "`mqadmin filter attach` gives that broker the version later",
     )
     .await;
     Ok(report.lines(displaced(cx, &before).await))
@@ -476,7 +476,7 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
             report = report.painted(
                 Colour::Yellow,
                 format!(
-                    "Not all brokers have this filter of {group} for {topic}: repeat filterAttach."
+                    "Not all brokers have this filter of {group} for {topic}: repeat `mqadmin filter attach`."
                 ),
             );
         }

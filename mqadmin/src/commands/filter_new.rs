@@ -296,9 +296,9 @@ fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
         .or_else(|| Some(format!(" --context {}", cx.common.context.as_ref()?)));
     let mut commands = vec![format!("cd {}", text::quoted(&folder.to_string_lossy()))];
     commands.extend(build);
-    commands.push(format!("{tool} filterTest {module} -f {}", SAMPLES.0));
+    commands.push(format!("{tool} filter test {module} -f {}", SAMPLES.0));
     commands.push(format!(
-        "{tool} filterDeploy {name} {module}{}",
+        "{tool} filter deploy {name} {module}{}",
         cluster.unwrap_or_default()
     ));
     let first = match cx.dry_run {
@@ -309,5 +309,5 @@ fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
     Ok(Report::new(json)
         .line(first)
         .lines(commands.iter().map(|command| format!("  {command}")))
-        .line("Then filterAttach gives it to a group."))
+        .line("Then `filter attach` gives it to a group."))
 }

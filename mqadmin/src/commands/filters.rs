@@ -17,7 +17,7 @@ use crate::report::{Colour, Report};
 
 /// What `filterPush` leaves as it is.
 const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
-                          To filter for all members of the group, use filterDeploy and filterAttach.";
+                          To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {

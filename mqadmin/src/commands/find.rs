@@ -22,16 +22,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 }];
 
 #[derive(Args)]
-struct FindMessagesArgs {
+pub(super) struct FindMessagesArgs {
     /// The topic
-    topic: String,
+    pub(super) topic: String,
     #[command(flatten)]
-    period: Period,
+    pub(super) period: Period,
     #[command(flatten)]
-    content: Content,
+    pub(super) content: Content,
     /// Most messages shown
     #[arg(long, default_value = "50", value_parser = within::<usize>(1..=10_000))]
-    max: usize,
+    pub(super) max: usize,
     /// Most messages searched; 0: no limit
     #[arg(long, default_value = "1000000", value_parser = within::<i64>(0..=i64::MAX))]
     limit: i64,
@@ -40,7 +40,7 @@ struct FindMessagesArgs {
     resume: Option<String>,
 }
 
-async fn find(cx: &Context, args: &FindMessagesArgs) -> Outcome {
+pub(super) async fn find(cx: &Context, args: &FindMessagesArgs) -> Outcome {
     let selection = Selection::new(&args.period, &args.content)?;
     let max = args.max;
     let limit = match args.limit {

@@ -12,12 +12,13 @@ use crate::report::Report;
 use crate::text;
 use crate::values::within;
 
+const DEFAULT_WAIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterWait",
     about: "Wait until brokers have started and can do their jobs",
-    example: "clusterWait --brokers 2",
+    example: "clusterWait --brokers 2 --timeout 120",
     danger: None,
     run: &Run::of(wait),
 }];
@@ -30,14 +31,18 @@ struct ClusterWaitArgs {
     /// How many there must be, masters and slaves together
     #[arg(long, default_value = "1", value_parser = within::<usize>(0..=10_000))]
     brokers: usize,
-    /// Gives up after this time
-    #[arg(long, default_value = "60", value_parser = within::<u64>(0..=86_400))]
-    seconds: u64,
+    /// Gives up after this time [default: that of --timeout, else 60]
+    #[arg(long, value_parser = within::<u64>(0..=86_400))]
+    seconds: Option<u64>,
 }
 
 async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
-    let seconds = args.seconds;
-    let until = Instant::now() + Duration::from_secs(seconds);
+    let wait = args
+        .seconds
+        .map(Duration::from_secs)
+        .or(cx.common.timeout)
+        .unwrap_or(DEFAULT_WAIT);
+    let (until, seconds) = (Instant::now() + wait, wait.as_secs_f64());
     loop {
         match why_not_ready(cx, args, args.brokers).await {
             None => return Ok(Report::done("the brokers are ready")),

@@ -3,6 +3,7 @@
 use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::json::Flavour;
+use minimq_protocol::name::RETRY_PREFIX;
 use serde_json::json;
 
 use super::internals::parts;
@@ -12,7 +13,8 @@ use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
-use crate::report::Report;
+use crate::queries::progress::groups_at;
+use crate::report::{Colour, Report};
 use crate::target::Target;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -25,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "groupList",
-        about: "List the consumer groups of brokers with their settings",
+        about: "List the consumer groups; on a terminal with their members and lag",
         example: "groupList -c DefaultCluster",
         danger: None,
         run: &Run::of(groups),
@@ -53,6 +55,15 @@ struct MastersArgs {
     target: Target,
 }
 
+#[derive(Args)]
+struct GroupListArgs {
+    #[command(flatten)]
+    masters: MastersArgs,
+    /// On a terminal, prints what pipes get: the settings of all groups, also of system groups
+    #[arg(long)]
+    all: bool,
+}
+
 async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
     let table = cx.admin.list_kv(&args.namespace).await?;
     Ok(Report::new(json!(table)).text_columns(
@@ -64,8 +75,36 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
     ))
 }
 
-async fn groups(cx: &Context, args: &MastersArgs) -> Outcome {
-    let brokers = args.target.masters_or_all(cx).await?;
+/// The groups of users, with their state and lag.
+async fn own_groups(cx: &Context, masters: &[String]) -> Outcome {
+    let (groups, missing) = groups_at(cx, masters).await?;
+    Ok(Report::default().missing(missing).text_columns(
+        &groups,
+        &[
+            ("#Group", |one| same(&*one.group)),
+            ("#State", |one| match one.clients.len() {
+                _ if one.is_paused => same("paused").colour_row(Some(Colour::Yellow)),
+                0 => same("offline"),
+                _ => same("running"),
+            }),
+            ("#Members", |one| same(one.clients.len())),
+            ("#Lag", |one| same(one.diff)),
+            ("#Topics", |one| {
+                let topics = one
+                    .topics
+                    .iter()
+                    .filter(|topic| !topic.starts_with(RETRY_PREFIX));
+                same(Vec::from_iter(topics.map(String::as_str)).join(","))
+            }),
+        ],
+    ))
+}
+
+async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
+    let brokers = args.masters.target.masters_or_all(cx).await?;
+    if cx.is_on_terminal() && !args.all {
+        return own_groups(cx, &brokers).await;
+    }
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.full_groups(addr)).await?;
     let groups = parts(done, |found| found.subscription_group_table.into_values());
     let report = Report::default().columns(

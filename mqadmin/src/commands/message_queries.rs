@@ -502,7 +502,7 @@ async fn look_up(
 async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
     if args.key_type == KeyType::Tag {
         return Err(Failure::Usage(
-            "brokers keep no index of tags: use `mqadmin findMessages TOPIC -s TAG`".to_owned(),
+            "brokers keep no index of tags: use `mqadmin topic search TOPIC -s TAG`".to_owned(),
         ));
     }
     if args.last_key.is_some() {

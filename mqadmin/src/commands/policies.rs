@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateAcl",
-        about: "Replace a user's entries for some resources, as createAcl does",
+        about: "Replace a user's entries for some resources",
         example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
         danger: None,
         run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "update acl").await),
@@ -202,7 +202,7 @@ async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
         ));
     }
     if let Some(resource) = resource {
-        let what = format!("an entry of {subject} for {resource} (see getAcl)");
+        let what = format!("an entry of {subject} for {resource} (see `mqadmin user describe`)");
         check_exists(cx, &args.target, &what, async |addr| {
             let acl = cx.admin.acl(addr, subject).await?.unwrap_or_default();
             let mut entries = acl.policies.iter().flat_map(|policy| &policy.entries);

@@ -259,7 +259,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
 
 fn no_such_queue(topic: &str) -> Failure {
     Failure::NotFound(format!(
-        "topic {topic} has no such queue; `mqadmin topicStatus -t {topic}` shows them"
+        "topic {topic} has no such queue; `mqadmin topic describe {topic}` shows them"
     ))
 }
 

@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "quotaStatus",
         about: "List the quotas of topics, groups and accounts, and who is being limited",
-        example: "quotaStatus -c DefaultCluster",
+        example: "quotaStatus",
         danger: None,
         run: &Run::of(status),
     },
@@ -42,15 +42,15 @@ struct QuotaStatusArgs {
 }
 
 #[derive(Args)]
-struct UpdateAccountQuotaArgs {
+pub(super) struct UpdateAccountQuotaArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, or the access key in plain_acl.yml
     #[arg(short = 'u', long)]
-    account: String,
+    pub(super) account: String,
     /// +key=value or -key, several with , (send.rate, send.bytes, consume.rate)
     #[arg(short, long)]
-    attributes: String,
+    pub(super) attributes: String,
 }
 
 const COLUMNS: &[Column<Quota>] = &[
@@ -91,7 +91,7 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
 }
 
-async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
+pub(super) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
     let account = &args.account;
     let changes = &args.attributes;
     attribute_changes(changes).map_err(Failure::Usage)?;

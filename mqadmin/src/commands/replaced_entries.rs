@@ -70,7 +70,7 @@ fn entries(acl: &AclInfo) -> impl Iterator<Item = (Key, &PolicyEntryInfo)> {
 }
 
 /// Brokers read the type in `TYPE:NAME` in any case.
-fn normalized(text: &str) -> String {
+pub(super) fn normalized(text: &str) -> String {
     let (kind, name) = text.split_once(':').unwrap_or(("", text));
     format!("{}:{name}", kind.trim().to_lowercase())
 }

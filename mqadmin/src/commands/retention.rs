@@ -61,7 +61,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "archiveClean",
-        about: "Delete the objects that archiveOrphans lists",
+        about: "Delete the objects that `archive orphans` lists",
         example: "archiveClean -b broker-a",
         danger: Some("deletes the objects in the archive that this broker does not use"),
         run: &Run::of(remove_orphans),
@@ -129,7 +129,7 @@ async fn brokers(
     masters.retain(|master| route.each_broker().any(|(name, _)| name == master.broker));
     if masters.is_empty() {
         let why = format!(
-            "none of these masters has topic {topic}: `mqadmin topicRoute -t {topic} -l` shows its brokers"
+            "none of these masters has topic {topic}: `mqadmin topic describe {topic}` shows its brokers"
         );
         return Err(if cx.reach.unreached_count() > 0 {
             Failure::Unreached(why)
@@ -151,7 +151,7 @@ pub(super) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
     cx.reach.repeat_as(&format!(
-        "purgeTopic -t {topic} --before {until}{}",
+        "topic purge {topic} --before {until}{}",
         args.target.as_option()
     ));
     let brokers = brokers(cx, &args.target, Some(topic)).await?;
@@ -261,7 +261,7 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
         .columns(&status.topics, COLUMNS)
         .lines(expired.map(|topic| {
             format!(
-                "`mqadmin archiveRecover -t {}` can still bring back {}.",
+                "`mqadmin archive recover -t {}` can still bring back {}.",
                 text::quoted(&topic.topic),
                 text::count(topic.expired_segments, "expired segment")
             )
@@ -292,7 +292,7 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
         }
         if !faults.is_empty() {
             report = report.partly(format!(
-                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archiveAdopt`",
+                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archive adopt`",
                 text::count(faults.len(), "fault")
             ));
         }

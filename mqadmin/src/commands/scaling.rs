@@ -172,13 +172,13 @@ async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
 }
 
 /// Adds a set's state and what is left at its master, if its cluster has a catalog.
-pub(super) async fn describe_set(cx: &Context, report: Report, master: &Place) -> Report {
+pub(super) async fn describe_set(cx: &Context, master: &Place) -> Vec<(&'static str, Report)> {
     let standing = cx.admin.catalog_standing(&master.addr).await;
     let Some(entry) = standing
         .ok()
         .and_then(|mut standing| standing.sets.remove(&master.broker))
     else {
-        return report;
+        return Vec::new();
     };
     let state = Report::new(json!(entry.state.as_str()))
         .line(format!("Set {} is {}.", master.broker, entry.state));
@@ -192,7 +192,7 @@ pub(super) async fn describe_set(cx: &Context, report: Report, master: &Place) -
         }
         Err(failure) => Report::failed(failure),
     };
-    report.section("state", state).section("left", left)
+    vec![("state", state), ("left", left)]
 }
 
 fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {

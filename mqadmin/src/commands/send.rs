@@ -208,7 +208,7 @@ async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     };
     if topic_lacks(cx, topic, has_window).await {
         return Err(Failure::Usage(format!(
-            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin updateTopic -c CLUSTER -t {topic} -a +{WINDOW_ATTRIBUTE}=120`, and add --patch if the topic exists"
+            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
         )));
     }
     Ok(())
@@ -239,7 +239,7 @@ async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> 
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "--priority has no effect on the order of delivery in {topic}: give the topic `updateTopic -a +message.type=PRIORITY`"
+        "--priority has no effect on the order of delivery in {topic}: run `mqadmin topic alter {topic} --set message.type=PRIORITY`, or `topic create` if the topic is new"
     )))
 }
 

@@ -130,15 +130,19 @@ impl Charset {
 
     /// As [`message_line`], with the body in this character set.
     pub(super) fn line(self, message: &Delivery, body: bool) -> String {
+        self.line_at(&message.queue().broker_name, message, body)
+    }
+
+    /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
+    pub(super) fn line_at(self, broker: &str, message: &Delivery, body: bool) -> String {
         let shown = if body {
             self.decode(message.body())
         } else {
             "NOT PRINT BODY".to_owned()
         };
         format!(
-            "MSGID: {} broker={} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
+            "MSGID: {} broker={broker} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
             message.id(),
-            message.queue().broker_name,
             message.record().queue_id(),
             message.queue_offset(),
             message.tag().unwrap_or_default(),

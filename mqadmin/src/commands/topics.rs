@@ -1,6 +1,5 @@
 //! Creates, changes, deletes and shows topics.
 
-use std::io::IsTerminal;
 use std::str::FromStr;
 
 use clap::Args;
@@ -24,8 +23,8 @@ use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
-use crate::queries::topics::is_of_brokers;
-use crate::report::{Form, Report, warn};
+use crate::queries::topics::is_of_users;
+use crate::report::Report;
 use crate::text;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -73,8 +72,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicList",
-        about: "List the topics that the name servers know",
-        example: "topicList -c",
+        about: "List the topics; on a terminal with their size and lag",
+        example: "topicList --sort lag",
         danger: None,
         run: &Run::of(list),
     },
@@ -177,7 +176,7 @@ struct TopicListArgs {
     /// With clusters and consumer groups
     #[arg(short, long = "clusterModel")]
     cluster_model: bool,
-    /// Includes system topics on a terminal; pipes, files and JSON always get them
+    /// On a terminal, prints what pipes get: all names, also of system, retry and dead-letter topics
     #[arg(long)]
     all: bool,
     /// Adds figures, and sorts by name, size (messages), rate or lag
@@ -479,13 +478,13 @@ async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
 async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
-    let all = args.all || cx.form == Form::Json || !std::io::stdout().is_terminal();
+    let all = args.all || !cx.is_on_terminal();
     let places = if all {
         Vec::new()
     } else {
         cx.places(None).await?
     };
-    let shown = |topic: &String| all || !is_of_brokers(topic, &places);
+    let shown = |topic: &String| all || is_of_users(topic, &places);
     if let Some(order) = args.sort {
         if args.cluster_model {
             return Err(Failure::Usage("give either --sort or -c".to_owned()));
@@ -494,17 +493,14 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         return list_topics(cx, &topics, order).await;
     }
     if !args.cluster_model {
-        let lines: Vec<String> = topics
-            .iter()
-            .filter(|topic| shown(topic))
-            .cloned()
-            .collect();
-        if lines.is_empty() && !all {
-            warn(
-                "mqadmin topicList: there are only topics that brokers make for themselves; --all shows them",
-            );
+        if all {
+            return Ok(Report::new(json!(topics)).lines(topics));
         }
-        return Ok(Report::new(json!(topics)).lines(lines));
+        topics.retain(shown);
+        let hint = topics.is_empty().then(|| {
+            "There are only topics that brokers make for themselves; --all shows them.".to_owned()
+        });
+        return Ok(list_topics(cx, &topics, Order::Name).await?.lines(hint));
     }
     topics.retain(|topic| {
         !topic.starts_with(name::RETRY_PREFIX) && !topic.starts_with(name::DLQ_PREFIX)

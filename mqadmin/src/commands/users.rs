@@ -91,16 +91,16 @@ pub(super) struct UpdateUserArgs {
     pub(super) target: Target,
     /// The user, which clients give as their access key
     #[arg(short, long)]
-    username: String,
+    pub(super) username: String,
     /// The secret key of its clients; - reads it from standard input
     #[arg(short, long)]
-    password: Option<String>,
+    pub(super) password: Option<String>,
     /// Normal, or Super, which may do everything
     #[arg(short = 't', long = "userType")]
-    user_type: Option<String>,
+    pub(super) user_type: Option<String>,
     /// enable or disable
     #[arg(short = 's', long = "userStatus")]
-    user_status: Option<String>,
+    pub(super) user_status: Option<String>,
 }
 
 #[derive(Args, Clone)]

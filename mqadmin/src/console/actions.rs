@@ -14,7 +14,7 @@ use super::perform::perform;
 use super::site::Site;
 use super::{dead_letters, one_queue, results};
 use crate::failure::Failure;
-
+use crate::queries::progress::group_stats;
 use crate::text::{self, quoted};
 use crate::{plan, when};
 
@@ -67,7 +67,7 @@ impl Action {
         let consequence = consequence(self, site, fields).await?;
         let token = site.tokens.make()?;
         let line = self
-            .words(fields)
+            .words(fields, &site.cx.admin.name_servers().join(";"))
             .iter()
             .map(|word| quoted(word))
             .collect::<Vec<_>>()
@@ -83,7 +83,7 @@ impl Action {
                 a.button href=(self.back(fields)) { "Cancel" }
             }
             p.dim { "The same command in a shell:" }
-            pre tabindex="0" { "mqadmin " (line) " -n " (quoted(&site.cx.admin.name_servers().join(";"))) }
+            pre tabindex="0" { "mqadmin " (line) }
         })
     }
 
@@ -224,7 +224,7 @@ struct Moves {
 /// Compares a group's position with the one at `time`, ms since 1970; −1 means after the last message.
 async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves, Failure> {
     let admin = &site.cx.admin;
-    let stats = admin.consume_stats(group, Some(topic)).await?;
+    let stats = group_stats(&site.cx, group, Some(topic)).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let targets = site
         .cx

@@ -86,12 +86,12 @@ fn deployed(all: &ClusterFilters, fields: &Fields) -> Markup {
     html! {
         h2 id=(PARTS[0]) { "Attached to groups" }
         @if attached.is_empty() {
-            p.empty { "No group has a deployed filter. " code { "mqadmin filterAttach" } " attaches a filter to a group." }
+            p.empty { "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group." }
         } @else { (table(&ATTACHMENT, attached.iter().map(attachment_row))) }
         (more_attached)
         h2 id=(PARTS[1]) { "Versions" }
         @if versions.is_empty() {
-            p.empty { "No filter is deployed. " code { "mqadmin filterDeploy" } " deploys a module." }
+            p.empty { "No filter is deployed. " code { "mqadmin filter deploy" } " deploys a module." }
         } @else { (table(&version_columns, version_rows)) }
         (more_versions)
     }

@@ -8,56 +8,82 @@ use crate::failure::Failure;
 
 pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 
+/// How the command in a shell takes the value of a field.
+#[derive(Clone, Copy)]
+enum Argument {
+    /// As the name after the verb.
+    Name,
+    /// As the value of this option.
+    Value(&'static str),
+    /// With `--set`, under the field's name.
+    Setting,
+    /// As this flag, if the value is true.
+    Flag(&'static str),
+    Unused,
+}
+
 /// A field of a form.
 pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) label: &'static str,
     pub(super) hint: &'static str,
-    /// The options of the command that get the field's value.
-    pub(super) options: &'static [&'static str],
+    argument: Argument,
     /// Initial value.
     pub(super) initial: &'static str,
     pub(super) is_required: bool,
 }
 
-pub(super) const fn field(
+const fn field(
     name: &'static str,
     label: &'static str,
     hint: &'static str,
-    options: &'static [&'static str],
+    argument: Argument,
 ) -> Field {
     Field {
         name,
         label,
         hint,
-        options,
+        argument,
         initial: "",
         is_required: true,
     }
 }
 
-const TOPIC: Field = field("topic", "Topic", "", &["topic"]);
-const GROUP: Field = field("group", "Consumer group", "", &["group"]);
+const TOPIC: Field = field("topic", "Topic", "", Argument::Value("topic"));
+const GROUP: Field = field("group", "Consumer group", "", Argument::Value("group"));
+const TOPIC_NAME: Field = Field {
+    argument: Argument::Name,
+    ..TOPIC
+};
+const GROUP_NAME: Field = Field {
+    argument: Argument::Name,
+    ..GROUP
+};
 
-const BROKER: Field = field("broker", "Broker", "", &["brokerName"]);
-const QUEUE: Field = field("queue", "Queue", "", &["queueId"]);
-const OFFSET: Field = field("offset", "Offset of the message", "", &["offset"]);
+const BROKER: Field = field("broker", "Broker", "", Argument::Value("brokerName"));
+const QUEUE: Field = field("queue", "Queue", "", Argument::Value("queueId"));
+const OFFSET: Field = field(
+    "offset",
+    "Offset of the message",
+    "",
+    Argument::Value("offset"),
+);
 
 /// A field that narrows a selection.
-const fn only(label: &'static str, option: &'static [&'static str; 1]) -> Field {
+const fn only(label: &'static str, option: &'static str) -> Field {
     Field {
         is_required: false,
-        ..field(option[0], label, "Optional", option)
+        ..field(option, label, "Optional", Argument::Value(option))
     }
 }
 
 const DEAD_LETTERS: &[Field] = &[
-    GROUP,
-    only("Stored since", &["begin"]),
-    only("Stored before", &["end"]),
-    only("Tag", &["tag"]),
-    only("Key", &["key"]),
-    only("Message id", &["id"]),
+    GROUP_NAME,
+    only("Stored since", "begin"),
+    only("Stored before", "end"),
+    only("Tag", "tag"),
+    only("Key", "key"),
+    only("Message id", "id"),
 ];
 
 /// A change that the console offers.
@@ -114,14 +140,14 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/create-topic",
         title: "Create a topic",
-        command: &["updateTopic"],
+        command: &["topic", "create"],
         fields: &[
-            field("topic", "Name", "Letters, digits, - and _", &["topic"]),
+            field("topic", "Name", "Letters, digits, - and _", Argument::Name),
             field(
                 "cluster",
                 "Cluster",
                 "The topic is created at all its masters",
-                &["clusterName"],
+                Argument::Value("clusterName"),
             ),
             Field {
                 initial: "8",
@@ -129,7 +155,7 @@ const ACTIONS: &[Action] = &[
                     "queues",
                     "Queues at each master",
                     "At most this many members of a group can consume a master's messages at the same time",
-                    &["readQueueNums", "writeQueueNums"],
+                    Argument::Value("queues"),
                 )
             },
         ],
@@ -138,17 +164,17 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/send-message",
         title: "Send a test message",
-        command: &["sendMessage"],
+        command: &["topic", "produce"],
         fields: &[
-            TOPIC,
-            field("body", "Body", "", &["body"]),
+            TOPIC_NAME,
+            field("body", "Body", "", Argument::Value("body")),
             Field {
                 is_required: false,
-                ..field("tag", "Tag", "Optional", &["tags"])
+                ..field("tag", "Tag", "Optional", Argument::Value("tags"))
             },
             Field {
                 is_required: false,
-                ..field("key", "Key", "Optional", &["key"])
+                ..field("key", "Key", "Optional", Argument::Value("key"))
             },
         ],
         kind: Kind::Send,
@@ -156,15 +182,15 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/reset-group",
         title: "Reset a group",
-        command: &["resetOffsetByTime"],
+        command: &["group", "seek"],
         fields: &[
-            GROUP,
+            GROUP_NAME,
             TOPIC,
             field(
                 "time",
                 "Continue with messages stored since",
                 "beginning, yesterday, -2h, 2026-12-23 13:00, or now",
-                &["timestamp"],
+                Argument::Value("to"),
             ),
         ],
         kind: Kind::Reset,
@@ -172,8 +198,8 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/skip-messages",
         title: "Skip unconsumed messages",
-        command: &["skipAccumulatedMessage"],
-        fields: &[GROUP, TOPIC],
+        command: &["group", "seek", "--to=end"],
+        fields: &[GROUP_NAME, TOPIC],
         kind: Kind::Skip,
     },
     Action {
@@ -181,22 +207,22 @@ const ACTIONS: &[Action] = &[
         title: "Send a dead letter again",
         command: &["queryMsgById", "--sendMessage=true"],
         fields: &[
-            field("topic", "Topic of the dead letters", "", &[]),
-            field("id", "Broker's message id", "", &["msgId"]),
+            field("topic", "Topic of the dead letters", "", Argument::Unused),
+            field("id", "Broker's message id", "", Argument::Value("msgId")),
         ],
         kind: Kind::SendAgain,
     },
     Action {
         path: "/replay-dead-letters",
         title: "Send dead letters again",
-        command: &["deadLetterReplay"],
+        command: &["dlq", "replay"],
         fields: DEAD_LETTERS,
         kind: Kind::Replay,
     },
     Action {
         path: "/discard-dead-letters",
         title: "Discard dead letters",
-        command: &["deadLetterDiscard"],
+        command: &["dlq", "discard"],
         fields: DEAD_LETTERS,
         kind: Kind::Discard,
     },
@@ -223,8 +249,8 @@ const ACTIONS: &[Action] = &[
             TOPIC,
             BROKER,
             QUEUE,
-            field("from", "Offset now", "", &["from"]),
-            field("to", "Continue at offset", "", &["to"]),
+            field("from", "Offset now", "", Argument::Value("from")),
+            field("to", "Continue at offset", "", Argument::Value("to")),
         ],
         kind: Kind::SetOffset,
     },
@@ -232,7 +258,12 @@ const ACTIONS: &[Action] = &[
         path: "/recall",
         title: "Recall a timed message",
         command: &["timerRecall"],
-        fields: &[field("handle", "Recall handle", "", &["handle"])],
+        fields: &[field(
+            "handle",
+            "Recall handle",
+            "",
+            Argument::Value("handle"),
+        )],
         kind: Kind::Recall,
     },
 ];
@@ -245,80 +276,78 @@ pub(super) enum Change {
     DeleteGroup,
 }
 
-const fn setting(
-    label: &'static str,
-    hint: &'static str,
-    options: &'static [&'static str],
-) -> Field {
+const fn setting(label: &'static str, hint: &'static str, key: &'static str) -> Field {
     Field {
         is_required: false,
-        ..field(options[0], label, hint, options)
+        ..field(key, label, hint, Argument::Setting)
     }
 }
 
-const GROUP_NAME: Field = field("group", "Consumer group", "", &["groupName"]);
-pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", &["clusterName"]);
-pub(super) const OFFSETS: Field = setting(
-    "Delete its offsets too",
-    "Without them, a group of this name does not continue where this one has stopped",
-    &["removeOffset"],
-);
+pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", Argument::Value("clusterName"));
+pub(super) const OFFSETS: Field = Field {
+    argument: Argument::Flag("with-offsets"),
+    ..setting(
+        "Delete its offsets too",
+        "Without them, a group of this name does not continue where this one has stopped",
+        "removeOffset",
+    )
+};
 
 const SETTINGS: &[Action] = &[
     Action {
         path: "/edit-topic",
         title: "Edit a topic",
-        command: &["updateTopic", "--patch", "--existing"],
+        command: &["topic", "alter"],
         fields: &[
-            TOPIC,
+            TOPIC_NAME,
             CLUSTER,
             setting(
                 "Queues to write to",
                 "At each master. With another number, the messages of a key may go to another queue",
-                &["writeQueueNums"],
+                "writeQueueNums",
             ),
             setting(
                 "Queues to read from",
                 "Lower it only when the other queues are consumed",
-                &["readQueueNums"],
+                "readQueueNums",
             ),
-            setting("Permission", "", &["perm"]),
+            setting("Permission", "", "perm"),
         ],
         kind: Kind::Settings(Change::EditTopic),
     },
     Action {
         path: "/delete-topic",
         title: "Delete a topic",
-        command: &["deleteTopic"],
-        fields: &[TOPIC, CLUSTER],
+        command: &["topic", "delete"],
+        fields: &[TOPIC_NAME, CLUSTER],
         kind: Kind::Settings(Change::DeleteTopic),
     },
     Action {
         path: "/edit-group",
         title: "Edit a group",
-        command: &["updateSubGroup", "--patch"],
+        command: &["group", "alter"],
         fields: &[
             GROUP_NAME,
             CLUSTER,
             setting(
                 "May consume",
                 "Choose no to pause the group",
-                &["consumeEnable"],
+                "consumeEnable",
             ),
-            setting("May consume as broadcast", "", &["consumeBroadcastEnable"]),
+            setting("May consume as broadcast", "", "consumeBroadcastEnable"),
             setting(
                 "Retries before a dead letter",
                 "Counts only for consumers that send no limit of their own",
-                &["retryMaxTimes"],
+                "retryMaxTimes",
             ),
-            setting("Queues of the retry topic", "", &["retryQueueNums"]),
+            setting("Queues of the retry topic", "", "retryQueueNums"),
         ],
         kind: Kind::Settings(Change::EditGroup),
     },
     Action {
         path: "/delete-group",
         title: "Delete a group",
-        command: &["deleteSubGroup"],
+        command: &["group", "delete"],
         fields: &[GROUP_NAME, CLUSTER, OFFSETS],
         kind: Kind::Settings(Change::DeleteGroup),
     },
@@ -343,14 +372,26 @@ pub(super) fn find(path: &str) -> Result<&'static Action, Failure> {
 
 impl Action {
     /// The command line that does the same as this action.
-    pub(super) fn words(&self, fields: &Fields) -> Vec<String> {
+    pub(super) fn words(&self, fields: &Fields, name_servers: &str) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
+        let mut last = vec!["-n".to_owned(), name_servers.to_owned()];
         for field in self.fields {
             let value = fields.verbatim(field.name);
-            let given = field.options.iter().filter(|_| !value.is_empty());
-            words.extend(given.map(|option| format!("--{option}={value}")));
+            match field.argument {
+                _ if value.is_empty() => {}
+                Argument::Name if value.starts_with('-') => {
+                    last.extend(["--".to_owned(), value.to_owned()])
+                }
+                Argument::Name => words.push(value.to_owned()),
+                Argument::Value(option) => words.push(format!("--{option}={value}")),
+                Argument::Setting => {
+                    words.extend(["--set".to_owned(), format!("{}={value}", field.name)])
+                }
+                Argument::Flag(flag) if value == "true" => words.push(format!("--{flag}")),
+                Argument::Flag(_) | Argument::Unused => {}
+            }
         }
-        words
+        [words, last].concat()
     }
 }
 
@@ -362,6 +403,9 @@ pub(crate) fn example_lines() -> impl Iterator<Item = Vec<String>> {
             let is_boolean = field.name.ends_with("Enable") || field.name == OFFSETS.name;
             format!("{}={}&", field.name, if is_boolean { "true" } else { "4" })
         });
-        action.words(&Fields::read(String::from_iter(query).as_bytes()))
+        action.words(
+            &Fields::read(String::from_iter(query).as_bytes()),
+            "mq:9876",
+        )
     })
 }

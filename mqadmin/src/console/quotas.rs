@@ -34,7 +34,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are one-way sends." }
         }
         p.dim {
-            "Set quotas with " code { "mqadmin updateTopic" } ", " code { "updateSubGroup" } " and " code { "updateAccountQuota" } "."
+            "Set quotas with " code { "mqadmin quota set" } "."
         }
     };
     Ok(Page::new("/quotas", "Quotas", body).notices(missing))

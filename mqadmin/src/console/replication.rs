@@ -116,7 +116,7 @@ impl Copy<'_> {
 /// What would be lost with the master's disk.
 fn meaning(set: &[Copy<'_>]) -> &'static str {
     let Some(master) = set.iter().find(|copy| copy.broker.place.id == 0) else {
-        return "There is no master, so producers cannot send to this broker. Start the master; if it is lost, `mqadmin electMaster` makes a slave the master.";
+        return "There is no master, so producers cannot send to this broker. Start the master; if it is lost, `mqadmin broker elect` makes a slave the master.";
     };
     let in_sync = master.info.as_ref().map(|info| info.in_sync_slave_nums);
     match (master.role.as_deref(), in_sync) {

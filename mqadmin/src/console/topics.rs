@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use maud::html;
-use minimq_protocol::name;
 
 use super::forms::button;
 use super::page::{
@@ -13,18 +12,10 @@ use super::page::{
 use super::reading;
 use super::search_form::name_search;
 use super::site::Site;
-use crate::context::Place;
 use crate::failure::Failure;
 use crate::queries::ranking;
 use crate::queries::ranking::{Order, Total};
-use crate::queries::topics::is_of_brokers;
-
-/// Whether users have created this topic, and not the brokers.
-pub(super) fn is_of_users(topic: &str, places: &[Place]) -> bool {
-    !is_of_brokers(topic, places)
-        && !topic.starts_with(name::RETRY_PREFIX)
-        && !topic.starts_with(name::DLQ_PREFIX)
-}
+use crate::queries::topics::{is_of_brokers, is_of_users};
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;

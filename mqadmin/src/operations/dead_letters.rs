@@ -10,7 +10,6 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters::{DeadLetters, Pile, Selection};
-use crate::text;
 
 /// Dead letters in one request.
 const BATCH: usize = 128;
@@ -47,10 +46,7 @@ pub(crate) async fn handle(
     }
     let is_planned = !cx.admin.planned().is_empty();
     if count == 0 && !is_planned && !selection.is_all() && all.missing.is_empty() {
-        return Err(Failure::NotFound(format!(
-            "group {group} has {}, and none matches: `mqadmin deadLetterList -g` shows them",
-            text::count(all.count(), "dead letter")
-        )));
+        return Err(all.none_matches(group));
     }
     let left = all.count() - count;
 

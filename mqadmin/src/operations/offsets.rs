@@ -58,9 +58,11 @@ impl<'r> Reset<'r> {
             timestamp
         };
         let cpp = if for_cpp { " --cplus" } else { "" };
-        cx.reach.repeat_as(&format!(
-            "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET"
-        ));
+        cx.reach.repeat_as(&if force && !for_cpp {
+            format!("group seek {group} -t {topic} --to {time} -b SET")
+        } else {
+            format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")
+        });
         let addrs = target.serving(cx, topic).await?;
         let (done, mut missing) = cx
             .each(&addrs, |addr| async move {

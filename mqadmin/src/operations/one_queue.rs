@@ -43,7 +43,7 @@ impl<'p> Position<'p> {
     ) -> Result<Self, Failure> {
         let unknown = || {
             Failure::NotFound(format!(
-                "group {group} reads no queue {queue_id} of topic {topic} at {broker}: `mqadmin consumerProgress -g` shows its queues"
+                "group {group} reads no queue {queue_id} of topic {topic} at {broker}: `mqadmin group describe {group}` shows its queues"
             ))
         };
         let mut brokers = cx.admin.brokers_of(topic).await?.into_iter();

@@ -47,7 +47,7 @@ impl TopicPlan<'_> {
             match risk.reaction(caller) {
                 Reaction::Refuse if caller == Caller::Import => {
                     return Err(Failure::Refused(format!(
-                        "{risk}: if you mean that, use updateTopic"
+                        "{risk}: if you mean that, use `mqadmin topic alter {name}`"
                     )));
                 }
                 Reaction::Refuse if !resizes => {

@@ -251,7 +251,7 @@ impl TopicUpdate<'_> {
     fn not_at_target(&self) -> Failure {
         let name = self.name;
         Failure::NotFound(format!(
-            "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
+            "none of these brokers has topic {name}: `mqadmin topic describe {name}` shows those that do"
         ))
     }
 

@@ -5,15 +5,17 @@ use std::ops::Range;
 
 use indicatif::ProgressBar;
 use minimq_client::{Delivery, Error, MessageQueue};
+use minimq_protocol::body::FullGroup;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
 
 use super::answers::is_foreign;
+use super::by_name::find;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::TimeRange;
 
-use crate::screen;
+use crate::{screen, text};
 
 /// The most dead letters that are listed.
 pub(crate) const MOST_LISTED: usize = 100_000;
@@ -109,6 +111,19 @@ async fn pile(cx: &Context, group: &str, broker: &str, addr: &str) -> Result<Pil
     Ok(Pile { addr, queue, open })
 }
 
+/// Fails for an unknown group. One that has never had a member has no route, so its settings are looked for too.
+async fn check_group(cx: &Context, group: &str) -> Result<(), Failure> {
+    let Err(error) = cx.admin.brokers_of_group(group).await else {
+        return Ok(());
+    };
+    for master in cx.places(None).await?.iter().filter(|place| place.id == 0) {
+        if let Ok(Some(_)) = find::<FullGroup>(cx, &master.addr, group).await {
+            return Ok(());
+        }
+    }
+    Err(error.into())
+}
+
 /// The dead letters of a group that are not handled.
 pub(crate) struct DeadLetters {
     pub(crate) piles: Vec<Pile>,
@@ -121,7 +136,7 @@ impl DeadLetters {
         let brokers = match cx.admin.brokers_of(&name::dlq_topic(group)).await {
             // The topic comes with the first dead letter.
             Err(Error::TopicNotFound { .. }) => {
-                cx.admin.brokers_of_group(group).await?;
+                check_group(cx, group).await?;
                 Vec::new()
             }
             other => other?,
@@ -175,18 +190,37 @@ impl DeadLetters {
         max: usize,
         bar: &ProgressBar,
     ) -> Result<Vec<Letter>, Failure> {
+        self.oldest_as(cx, selection, max, bar, Letter::of).await
+    }
+
+    /// As [`oldest`](Self::oldest). `keep` takes what is needed of a letter.
+    pub(crate) async fn oldest_as<T>(
+        &self,
+        cx: &Context,
+        selection: &Selection<'_>,
+        max: usize,
+        bar: &ProgressBar,
+        keep: impl Fn(&Delivery) -> T,
+    ) -> Result<Vec<T>, Failure> {
         let mut letters = Vec::new();
         for pile in &self.piles {
             let enough = letters.len() + max;
-            let each = async |message| {
-                letters.push(Letter::of(&message));
+            let each = async |message: Delivery| {
+                letters.push((message.stored_ms(), keep(&message)));
                 Ok(letters.len() < enough)
             };
             pile.walk(cx, selection, bar, each).await?;
-            letters.sort_by_key(|letter| letter.stored_ms);
+            letters.sort_by_key(|(stored_ms, _)| *stored_ms);
             letters.truncate(max);
         }
-        Ok(letters)
+        Ok(letters.into_iter().map(|(_, kept)| kept).collect())
+    }
+
+    pub(crate) fn none_matches(&self, group: &str) -> Failure {
+        Failure::NotFound(format!(
+            "group {group} has {}, and none matches: `mqadmin dlq list {group}` shows them",
+            text::count(self.count(), "dead letter")
+        ))
     }
 
     pub(crate) fn bar(&self) -> ProgressBar {

@@ -279,7 +279,7 @@ async fn unread_queues(cx: &Context, masters: &[&Place], found: &mut Vec<Finding
                     text::count_as(topic.read_queue_nums, "is", "are")
                 ),
                 "consumers get no messages of the other queues",
-                "raise readQueueNums with `mqadmin updateTopic --patch -r`",
+                "let consumers read them with `mqadmin topic alter TOPIC --set readQueueNums=N`",
             ));
         }
     }
@@ -464,7 +464,7 @@ async fn filter_servers(cx: &Context, places: &[Place], found: &mut Vec<Finding>
                         "filter failing",
                         format!("{}@{} at {addr} is {}", filter.topic, filter.consumer_group, filter.state),
                         filter.last_error.clone().unwrap_or_default(),
-                        "`mqadmin filterTest` runs the module over the same messages; a deployed filter gets past them with `filterAttach --on-error` or `skipMessage`, and `filterAttachments -g` shows its last failures",
+                        "`mqadmin filter test` runs the module over the same messages; a deployed filter gets past them with `filter attach --on-error` or `skipMessage`, and `filterAttachments -g` shows its last failures",
                     ));
                 }
             }

@@ -79,6 +79,8 @@ pub(crate) struct Software {
 #[derive(Default)]
 pub(crate) struct GroupProgress {
     pub(crate) group: String,
+    /// At one broker or more.
+    pub(crate) is_paused: bool,
     pub(crate) clients: BTreeSet<String>,
     pub(crate) newest: Option<Software>,
     pub(crate) consume_type: Option<ConsumeType>,
@@ -110,9 +112,22 @@ pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<
         .filter(|place| place.id == 0)
         .map(|place| place.addr)
         .collect();
-    let (known, mut missing) = cx.each(&masters, |addr| cx.admin.groups(addr)).await?;
-    let mut asked = Vec::new();
+    groups_at(cx, &masters).await
+}
+
+/// As [`all_groups`], for some masters.
+pub(crate) async fn groups_at(
+    cx: &Context,
+    masters: &[String],
+) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
+    let (known, mut missing) = cx.each(masters, |addr| cx.admin.groups(addr)).await?;
+    let (mut asked, mut paused) = (Vec::new(), BTreeSet::new());
     for (addr, groups) in known {
+        let disabled = groups
+            .subscription_group_table
+            .iter()
+            .filter(|(_, group)| !group.consume_enable);
+        paused.extend(disabled.map(|(name, _)| name.clone()));
         let names = groups.subscription_group_table.into_keys();
         asked.extend(
             names
@@ -165,6 +180,7 @@ pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<
     }
     let groups = groups.into_iter().map(|(group, one)| GroupProgress {
         group: group.to_owned(),
+        is_paused: paused.contains(group),
         ..one
     });
     Ok((groups.collect(), missing))

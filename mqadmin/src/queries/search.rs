@@ -255,7 +255,7 @@ pub(crate) async fn readable(cx: &Context, topic: &str) -> Result<Vec<MessageQue
     let mut queues = cx.admin.topic_route(topic).await?.readable.to_vec();
     if queues.is_empty() {
         return Err(Failure::NotFound(format!(
-            "topic {topic} has no queue to read: `mqadmin topicRoute -t {topic} -l` shows its queues and its permission"
+            "topic {topic} has no queue to read: `mqadmin topic describe {topic}` shows its queues and its permission"
         )));
     }
     queues.sort();

@@ -18,6 +18,13 @@ pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
     name::is_system_topic(topic) || places.iter().any(named)
 }
 
+/// Whether users have created this topic, and not the brokers.
+pub(crate) fn is_of_users(topic: &str, places: &[Place]) -> bool {
+    !is_of_brokers(topic, places)
+        && !topic.starts_with(name::RETRY_PREFIX)
+        && !topic.starts_with(name::DLQ_PREFIX)
+}
+
 /// The attribute `reserve.time`, if it is set. Zero and -1 stand for the broker's own time.
 pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
     topic

@@ -69,7 +69,7 @@ impl<'a> Archive<'a> {
         if archive.clusters.is_empty() {
             return Err(Failure::NotFound(match topic {
                 Some(topic) => format!(
-                    "{place} has no segments of {topic}: `mqadmin archiveList` shows its topics"
+                    "{place} has no segments of {topic}: `mqadmin archive list` shows its topics"
                 ),
                 None => format!("{place} has no segments: give the broker's archiveLocation"),
             }));

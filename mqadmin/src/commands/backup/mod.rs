@@ -55,9 +55,9 @@ struct UsersArgs {
 struct BackupArgs {
     /// A folder, or s3://BUCKET/PATH. If it has a backup already, only what is new is copied
     backup: String,
-    /// The broker, name or host:port
+    /// The broker, name or host:port; needed only if there are several sets
     #[arg(short, long = "brokerAddr")]
-    broker: String,
+    broker: Option<String>,
     #[command(flatten)]
     users: UsersArgs,
 }

@@ -24,6 +24,7 @@ use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::target::broker_of_only_set;
 use crate::text;
 
 /// The length of a part. Longer ones are no faster.
@@ -323,7 +324,10 @@ struct Progress {
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = passphrase(&args.users)?;
     let place = Files::open(&args.backup).await?;
-    let addr = cx.broker_addr(&args.broker).await?;
+    let addr = match &args.broker {
+        Some(broker) => cx.broker_addr(broker).await?,
+        None => broker_of_only_set(cx).await?,
+    };
     let known = Manifest::read(&place).await?;
     if known.is_none() {
         place.check_unused()?;

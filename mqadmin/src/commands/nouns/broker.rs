@@ -3,14 +3,19 @@
 use clap::Args;
 use serde_json::json;
 
+use super::differences::compared;
 use super::settings::Setting;
-use super::{Noun, Verb};
+use super::{Noun, Verb, description};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::brokers::{MembersArgs, UpdateBrokerConfigArgs, get_config, update_config};
+use crate::commands::election::{ElectMasterArgs, elect};
 use crate::commands::overview::BROKER_COLUMNS;
 use crate::commands::scaling;
 use crate::context::Context;
+use crate::failure::Failure;
 use crate::queries::overview::{BrokerState, broker_states};
+use crate::queries::pairs;
+use crate::queries::settings::Settings;
 use crate::report::Report;
 use crate::target::Target;
 
@@ -35,6 +40,15 @@ pub(super) const NOUN: Noun = Noun {
                 alter(cx, args.broker.target(), &args.set).await
             }),
         }),
+        Verb::Own(CommandSpec {
+            name: "broker elect",
+            about: "Make a slave the master of its set",
+            example: "broker elect broker-a",
+            danger: Some("changes which broker takes the messages"),
+            run: &Run::of(async |cx, args: &ElectArgs| {
+                elect(cx, &ElectMasterArgs::of_broker(&args.broker, args.force)).await
+            }),
+        }),
         Verb::Own(scaling::DRAIN),
         Verb::Own(scaling::RESUME),
         Verb::Own(scaling::RETIRE),
@@ -56,6 +70,15 @@ struct AlterArgs {
     set: Vec<Setting>,
 }
 
+#[derive(Args)]
+struct ElectArgs {
+    /// The name of a set, which means its most up-to-date slave, or a slave's host:port
+    broker: String,
+    /// Promotes the slave even if it lacks messages, or its master runs and does not hand over
+    #[arg(long)]
+    force: bool,
+}
+
 impl BrokerArgs {
     fn target(&self) -> Target {
         Target {
@@ -75,17 +98,44 @@ async fn describe(cx: &Context, args: &BrokerArgs) -> Outcome {
     .await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
-    let report = Report::new(json!({ "broker": args.broker }))
-        .section("settings", settings)
-        .section(
-            "members",
-            Report::default().columns(&members, BROKER_COLUMNS),
-        )
+    let table = Report::default()
+        .columns(&members, BROKER_COLUMNS)
         .lines(members.iter().filter_map(BrokerState::notice));
-    Ok(match members.iter().find(|member| member.place.id == 0) {
-        Some(master) => scaling::describe_set(cx, report, &master.place).await,
-        None => report,
-    })
+    let mut parts = vec![("members", table)];
+    if let Some(master) = members.iter().find(|member| member.place.id == 0) {
+        parts.extend(scaling::describe_set(cx, &master.place).await);
+    }
+    let states = members
+        .iter()
+        .map(|member| format!("{} {}", member.role(), member.health()));
+    let state = match Vec::from_iter(states).join(", ") {
+        states if states.is_empty() => format!(
+            "Broker {} answers, but no name server lists it.",
+            args.broker
+        ),
+        states => format!("Broker {}: {states}.", args.broker),
+    };
+    Ok(description(
+        cx,
+        json!({ "broker": args.broker }),
+        state,
+        settings,
+        parts,
+    ))
+}
+
+async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Failure> {
+    let members = target.members(cx).await?;
+    let (configs, _) = cx
+        .each(&members, |addr| cx.admin.broker_config(addr))
+        .await?;
+    let settings = |text: &str| {
+        pairs(text)
+            .into_iter()
+            .map(|(key, value)| (key, value.into()))
+            .collect()
+    };
+    Ok(configs.iter().map(|(_, text)| settings(text)).collect())
 }
 
 /// Changes one key after the other. A cluster includes its slaves.
@@ -98,7 +148,15 @@ pub(super) async fn alter(cx: &Context, target: Target, settings: &[Setting]) ->
             value: value.clone(),
             update_all_broker: target.cluster.is_some(),
         };
-        report = match update_config(cx, &args).await {
+        let read = async |cx: &Context| settings_of(cx, &target).await;
+        report = match compared(
+            cx,
+            std::slice::from_ref(key),
+            read,
+            update_config(cx, &args),
+        )
+        .await
+        {
             Ok(done) => report.section(key, done),
             Err(failure) if index == 0 => return Err(failure),
             Err(failure) => report.partly(format!("{key} is not changed: {}", failure.describe())),

@@ -4,8 +4,9 @@ use clap::Args;
 use minimq_protocol::body::attribute_changes;
 use serde_json::json;
 
+use super::differences::compared;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, optional_cluster};
+use super::{Noun, Verb, description, optional_cluster};
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::filter_deploy::ATTACHMENTS;
@@ -16,11 +17,12 @@ use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, delete_group};
 use crate::operations::offsets::Reset;
-use crate::queries::by_set::Kind;
+use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::ranking::group_lags;
 use crate::report::Report;
 use crate::target::Target;
+use crate::text;
 use crate::values::{boolean, integer, within};
 use crate::when::Moment;
 
@@ -63,6 +65,20 @@ pub(super) const NOUN: Noun = Noun {
             example: "group seek billing --to -2h --topic Orders",
             danger: Some("moves the group: messages are consumed again or skipped"),
             run: &Run::of(seek),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group pause",
+            about: "Stop delivering messages to a group; its members stay connected",
+            example: "group pause billing",
+            danger: None,
+            run: &Run::of(async |cx, args: &PauseArgs| enable(cx, args, false).await),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group resume",
+            about: "Deliver messages to a paused group again",
+            example: "group resume billing",
+            danger: None,
+            run: &Run::of(async |cx, args: &PauseArgs| enable(cx, args, true).await),
         }),
     ],
 };
@@ -122,6 +138,18 @@ struct SeekArgs {
     /// The topic; needed unless the group reads exactly one
     #[arg(short, long, alias = "topics")]
     topic: Option<String>,
+    /// Only at this broker, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct PauseArgs {
+    /// The consumer group
+    group: String,
+    #[command(flatten)]
+    target: Target,
 }
 
 impl GroupArgs {
@@ -140,12 +168,39 @@ async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
 }
 
 async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome {
-    let changes = group.changes(unset)?;
-    let target = group.target.or_only_cluster(cx).await?;
-    changes
-        .check_alter(cx, Kind::Group, &group.name, &target)
-        .await?;
-    patch(cx, &group.name, changes, &target, "changed").await
+    change(
+        cx,
+        &group.name,
+        group.changes(unset)?,
+        &group.target,
+        "changed",
+    )
+    .await
+}
+
+async fn enable(cx: &Context, args: &PauseArgs, may_consume: bool) -> Outcome {
+    let changes = Changes::default().with("consumeEnable", Some(may_consume))?;
+    let result = if may_consume { "resumed" } else { "paused" };
+    change(cx, &args.group, changes, &args.target, result).await
+}
+
+pub(super) async fn change(
+    cx: &Context,
+    name: &str,
+    changes: Changes,
+    target: &Target,
+    result: &str,
+) -> Outcome {
+    let target = target.or_only_cluster(cx).await?;
+    changes.check_alter(cx, Kind::Group, name, &target).await?;
+    let read = async |cx: &Context| settings::of_holders(cx, Kind::Group, name, &target).await;
+    compared(
+        cx,
+        &changes.keys(),
+        read,
+        patch(cx, name, changes, &target, result),
+    )
+    .await
 }
 
 async fn patch(
@@ -208,12 +263,33 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     );
     let offline = Report::new(json!([])).line("No member is connected.");
     let unread = Report::default().line("The group has no offsets yet.");
-    Ok(Report::new(json!({ "group": group }))
-        .missing(found.missing)
-        .section("settings", settings::table(&found.sets))
-        .section("members", found_or(members, offline))
-        .section("filters", filters.unwrap_or_else(Report::failed))
-        .section("progress", found_or(progress, unread)))
+    let (members, progress) = (found_or(members, offline), found_or(progress, unread));
+    let state = state(group, &found.sets, &members, &progress);
+    let filters = filters.unwrap_or_else(Report::failed);
+    let parts = vec![
+        ("members", members),
+        ("filters", filters),
+        ("progress", progress),
+    ];
+    let settings = settings::table(&found.sets);
+    Ok(description(cx, json!({ "group": group }), state, settings, parts).missing(found.missing))
+}
+
+fn state(group: &str, sets: &[SetSettings], members: &Report, progress: &Report) -> String {
+    let is_paused = |set: &&SetSettings| set.values.get("consumeEnable") == Some(&json!(false));
+    let paused = Vec::from_iter(sets.iter().filter(is_paused).map(|set| set.broker.as_str()));
+    let state = match members.json().as_array().map(Vec::len) {
+        _ if paused.len() == sets.len() => "is paused".to_owned(),
+        _ if !paused.is_empty() => format!("is paused at {}", paused.join(", ")),
+        None => "is not paused".to_owned(),
+        Some(0) => "is offline".to_owned(),
+        Some(members) => format!("runs with {}", text::count(members, "member")),
+    };
+    let lag = progress.json()["diffTotal"].as_i64();
+    let lag = lag
+        .map(|lag| format!(" Its lag is {lag}."))
+        .unwrap_or_default();
+    format!("Group {group} {state}.{lag}")
 }
 
 fn found_or(outcome: Outcome, otherwise: Report) -> Report {
@@ -248,8 +324,12 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
         Some(topic) => topic.clone(),
         None => only_topic(cx, &args.group).await?,
     };
+    let target = Target {
+        broker: args.broker.clone(),
+        cluster: None,
+    };
     let done = Reset::to(args.to.ms, &args.group, &topic)
-        .run(cx, &Target::default())
+        .run(cx, &target)
         .await?;
     Ok(offsets::report(None, done))
 }

@@ -4,21 +4,31 @@ mod archive;
 mod broker;
 mod cluster;
 pub(crate) mod context;
+mod differences;
+mod dlq;
 mod filter;
 mod group;
+mod quota;
+mod rights;
+mod search;
 mod settings;
 mod topic;
 mod user;
 
 use clap::Arg;
+use serde_json::Value;
 
 use crate::command::CommandSpec;
+use crate::context::Context;
+use crate::report::Report;
 
 pub(crate) const NOUNS: &[Noun] = &[
     topic::NOUN,
     group::NOUN,
+    dlq::NOUN,
     filter::NOUN,
     user::NOUN,
+    quota::NOUN,
     broker::NOUN,
     cluster::NOUN,
     archive::NOUN,
@@ -44,7 +54,11 @@ impl Noun {
         let word = word.to_ascii_lowercase();
         NOUNS
             .iter()
-            .find(|noun| noun.name == word || noun.synonyms.contains(&word.as_str()))
+            .find(|noun| noun.names().any(|name| name == word))
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        std::iter::once(self.name).chain(self.synonyms.iter().copied())
     }
 
     pub(crate) fn owns(&self, spec: &CommandSpec) -> bool {
@@ -70,4 +84,24 @@ fn optional_cluster(option: Arg) -> Arg {
     option
         .alias("cluster")
         .help("The cluster; needed only if there are several")
+}
+
+/// What `describe` prints. A person wants the state first, while scripts get the settings first.
+fn description(
+    cx: &Context,
+    json: Value,
+    state: String,
+    settings: Report,
+    mut parts: Vec<(&str, Report)>,
+) -> Report {
+    let mut report = Report::new(json);
+    if cx.is_on_terminal() {
+        report = report.line(state);
+        parts.push(("settings", settings));
+    } else {
+        parts.insert(0, ("settings", settings));
+    }
+    parts
+        .into_iter()
+        .fold(report, |report, (name, part)| report.section(name, part))
 }

@@ -71,6 +71,10 @@ impl Changes {
         }
     }
 
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
     /// Takes out a setting that is no attribute.
     pub(super) fn take<T, E: Display>(
         &mut self,
@@ -186,6 +190,17 @@ async fn present_settings(
     let mut sets = Vec::from_iter(found.into_iter().map(|set| Some(set.values)));
     sets.resize(masters.len(), None);
     Ok(sets)
+}
+
+/// Those of each set that has the topic or group.
+pub(super) async fn of_holders(
+    cx: &Context,
+    kind: Kind,
+    name: &str,
+    target: &Target,
+) -> Result<Vec<Settings>, Failure> {
+    let sets = present_settings(cx, kind, name, target).await?;
+    Ok(sets.into_iter().flatten().collect())
 }
 
 /// Makes the spellings of one value equal.

@@ -2,10 +2,12 @@
 
 use clap::Args;
 use minimq_protocol::internal::limits::MAX_QUEUES;
-use serde_json::json;
+use minimq_protocol::perm;
+use serde_json::{Value, json};
 
+use super::differences::compared;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, optional_cluster, positional};
+use super::{Noun, Verb, description, optional_cluster, positional, search};
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::retention::{PurgeTopicArgs, purge};
@@ -59,6 +61,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("produce", "send"),
         Verb::Alias("consume", "consume"),
         Verb::Alias("tail", "tail"),
+        Verb::Own(search::SEARCH),
         Verb::Own(CommandSpec {
             name: "topic purge",
             about: "Remove a topic's messages, and keep its groups and offsets",
@@ -148,17 +151,25 @@ async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
 }
 
 async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome {
-    let changes = topic.changes(unset)?;
-    let target = topic.target.or_only_cluster(cx).await?;
-    changes
-        .check_alter(cx, Kind::Topic, &topic.name, &target)
-        .await?;
+    change(cx, &topic.name, topic.changes(unset)?, &topic.target).await
+}
+
+pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &Target) -> Outcome {
+    let target = target.or_only_cluster(cx).await?;
+    changes.check_alter(cx, Kind::Topic, name, &target).await?;
     let update = TopicUpdate {
-        name: &topic.name,
+        name,
         only_existing: true,
         ..TopicUpdate::default()
     };
-    patch(cx, update, changes, &target, "changed").await
+    let read = async |cx: &Context| settings::of_holders(cx, Kind::Topic, name, &target).await;
+    compared(
+        cx,
+        &changes.keys(),
+        read,
+        patch(cx, update, changes, &target, "changed"),
+    )
+    .await
 }
 
 async fn patch(
@@ -209,16 +220,40 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
         .await?;
     let found = Kind::Topic.existing(cx, topic, &masters).await?;
     let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
-    Ok(Report::new(json!({ "topic": topic }))
-        .missing(found.missing)
-        .section("settings", settings::table(&found.sets))
-        .section("sets", sizes(cx, topic, &found.sets).await)
-        .section(
-            "groups",
-            readers(cx, topic, &holders)
-                .await
-                .unwrap_or_else(Report::failed),
-        ))
+    let sizes = sizes(cx, topic, &found.sets).await;
+    let readers = readers(cx, topic, &holders)
+        .await
+        .unwrap_or_else(Report::failed);
+    let state = state(topic, &found.sets, &sizes, &readers);
+    let parts = vec![("sets", sizes), ("groups", readers)];
+    let settings = settings::table(&found.sets);
+    Ok(description(cx, json!({ "topic": topic }), state, settings, parts).missing(found.missing))
+}
+
+fn state(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) -> String {
+    let column = |table: &Report, name: &str| {
+        let rows = table.json().as_array().into_iter().flatten();
+        Vec::from_iter(rows.filter_map(|row| row[name].as_i64()))
+    };
+    let any_set = |allows: fn(i32) -> bool| {
+        let perms = sets
+            .iter()
+            .filter_map(|set| set.values.get("perm").and_then(Value::as_i64));
+        perms.map(|perm| perm as i32).any(allows)
+    };
+    let access = match (any_set(perm::is_writable), any_set(perm::is_readable)) {
+        (true, true) => "open",
+        (false, true) => "read-only",
+        (true, false) => "write-only",
+        (false, false) => "closed",
+    };
+    let messages = text::count(column(sizes, "messages").iter().sum::<i64>(), "message");
+    let queues = text::count(column(sizes, "queues").iter().sum::<i64>(), "queue");
+    let lag = column(readers, "lag").into_iter().max();
+    let lag = lag
+        .map(|lag| format!(" The largest lag is {lag}."))
+        .unwrap_or_default();
+    format!("Topic {topic} is {access}, and has {messages} in {queues}.{lag}")
 }
 
 async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {

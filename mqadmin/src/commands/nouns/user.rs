@@ -3,11 +3,14 @@
 use clap::Args;
 use serde_json::json;
 
-use super::{Noun, Verb, optional_cluster, positional};
+use super::differences::compared;
+use super::{Noun, Verb, optional_cluster, positional, rights};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::policies::{self, GetAclArgs};
 use crate::commands::users::{self, CreateUserArgs, DeleteUserArgs, GetUserArgs, UpdateUserArgs};
 use crate::context::Context;
+use crate::queries::settings::Settings;
+use crate::reach::Needs;
 use crate::report::Report;
 
 pub(super) const NOUN: Noun = Noun {
@@ -24,7 +27,7 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Own(CommandSpec {
             name: "user create",
-            about: "Create a user; createAcl gives it rights",
+            about: "Create a user, which has no rights until `user grant`",
             example: "user create billing --password -",
             danger: None,
             run: &Run::of(async |cx, args: &Named<CreateUserArgs>| {
@@ -49,6 +52,8 @@ pub(super) const NOUN: Noun = Noun {
                 delete(cx, args.flat.clone()).await
             }),
         }),
+        Verb::Own(rights::GRANT),
+        Verb::Own(rights::REVOKE),
     ],
 };
 
@@ -66,7 +71,35 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
 
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
-    users::update(cx, &args).await
+    let given = [
+        ("userType", &args.user_type),
+        ("userStatus", &args.user_status),
+    ];
+    let keys = Vec::from_iter(
+        given
+            .iter()
+            .filter(|(_, value)| value.is_some())
+            .map(|(key, _)| (*key).to_owned()),
+    );
+    let read = async |cx: &Context| {
+        let brokers = args.target.keepers(cx, Needs::Master).await?;
+        let (users, _) = cx
+            .each(&brokers, |addr| cx.admin.user(addr, &args.username))
+            .await?;
+        let users = users.into_iter().filter_map(|(_, user)| user);
+        Ok(Vec::from_iter(users.map(|user| {
+            Settings::from([
+                ("userType".to_owned(), user.user_type.into()),
+                ("userStatus".to_owned(), user.user_status.into()),
+            ])
+        })))
+    };
+    let report = compared(cx, &keys, read, users::update(cx, &args)).await?;
+    Ok(report.lines(
+        args.password
+            .is_some()
+            .then(|| "  password: changed".to_owned()),
+    ))
 }
 
 async fn delete(cx: &Context, mut args: DeleteUserArgs) -> Outcome {

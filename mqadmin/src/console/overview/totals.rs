@@ -5,8 +5,8 @@ use maud::{Markup, html};
 use super::snapshot::Overview;
 use crate::console::page::{count, number, tile, total};
 use crate::console::reading::Reading;
-use crate::console::topics::is_of_users;
 use crate::queries::brokers::number as figure;
+use crate::queries::topics::is_of_users;
 
 fn timers(reading: &Reading) -> Markup {
     let mut timed = 0i64;

@@ -36,14 +36,14 @@ fn trouble(place: &Place, status: &ArchiveStatus, found: &mut Vec<Finding>) {
         (
             "archive not adopted",
             format!(
-                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archiveAdopt -b {}` takes only what this store knows",
+                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archive adopt -b {}` takes only what this store knows",
                 place.broker
             ),
         )
     } else {
         (
             "archive failing",
-            "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archiveStatus` shows what waits".to_owned(),
+            "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archive describe` shows what waits".to_owned(),
         )
     };
     found.push(finding(Severity::Error, kind, who, trouble, remedy));
@@ -101,7 +101,7 @@ async fn different_times(
                 "retention differs",
                 format!("topic {topic}: {}", Vec::from_iter(each).join(", ")),
                 "how long a message is kept depends on the broker that gets it",
-                format!("`mqadmin updateTopic -c {cluster} -t {topic} --existing --patch -a +reserve.time=TIME` sets one time"),
+                format!("`mqadmin topic alter {topic} -c {cluster} --set reserve.time=TIME` sets one time"),
             ));
         }
     }

@@ -43,7 +43,7 @@ pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Fi
             "dedup on several sets",
             format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
             "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy and mini-MQ's client stay with one set",
-            "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only (`mqadmin updateTopicPerm -p 4` at the others)",
+            "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only (`mqadmin topic alter TOPIC --set perm=4 -b SET` at the others)",
         ));
         if sets.values().min() != sets.values().max() {
             let windows: Vec<String> = sets
@@ -55,7 +55,7 @@ pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Fi
                 "dedup windows differ",
                 format!("topic {topic}: {}", windows.join(", ")),
                 "whether a repeat is recognised depends on the set that gets it",
-                "give all sets the same with `mqadmin updateTopic --patch --existing -c CLUSTER -a +dedup.window=SECONDS`",
+                "give all sets the same with `mqadmin topic alter TOPIC --set dedup.window=SECONDS`",
             ));
         }
     }

@@ -70,7 +70,7 @@ pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Fi
                     "if such a broker gets the topic, the group gets its messages unfiltered",
                 ),
             };
-            let remedy = "repeat `mqadmin filterAttach` or `filterDetach`. Only brokers of this release keep deployed filters";
+            let remedy = "repeat `mqadmin filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
             found.push(finding(severity, KIND, what, why, remedy).of_group(&attachment.group));
         }
     }
@@ -84,7 +84,7 @@ pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Fi
             KIND,
             format!("{}@{} ({:.12}) is at {having}, but not at {}", version.name, version.version, version.hash, others(&one.brokers)),
             "a command has missed a broker, or the broker is new",
-            "`mqadmin filterAttach` copies the version that it attaches; `filterDelete` removes one that is not needed, or whose number stands for two modules",
+            "`mqadmin filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
         ));
     }
 }

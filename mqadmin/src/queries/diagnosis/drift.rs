@@ -33,25 +33,25 @@ const TOPICS: Drift = Drift {
     kind: "topic settings differ",
     noun: "topic",
     reason: "what becomes of a message depends on the set that gets it",
-    remedy: "give all sets the right value with `mqadmin updateTopic --patch --existing -c CLUSTER -t TOPIC`",
+    remedy: "give all sets the right value with `mqadmin topic alter TOPIC --set KEY=VALUE`",
 };
 const GROUPS: Drift = Drift {
     kind: "group settings differ",
     noun: "group",
     reason: "how a message is delivered depends on the set that has it",
-    remedy: "give all sets the right value with `mqadmin updateSubGroup --patch -c CLUSTER -g GROUP`",
+    remedy: "give all sets the right value with `mqadmin group alter GROUP --set KEY=VALUE`",
 };
 const QUOTAS: Drift = Drift {
     kind: "quotas differ",
     noun: "account",
     reason: "the account's limit depends on the set that it uses",
-    remedy: "give all sets the right value with `mqadmin updateAccountQuota -c CLUSTER -u ACCOUNT`",
+    remedy: "give all sets the right value with `mqadmin quota set user ACCOUNT QUOTA=N`",
 };
 const KEYS: Drift = Drift {
     kind: "broker keys differ",
     noun: "cluster",
     reason: TOPICS.reason,
-    remedy: "give all sets the right value in their files, or with `mqadmin updateBrokerConfig -c CLUSTER`",
+    remedy: "give all sets the right value in their files, or with `mqadmin cluster alter --set KEY=VALUE`",
 };
 
 /// The settings of one set, by the name of their owner. `None` if it did not tell them, which has a finding of its own.

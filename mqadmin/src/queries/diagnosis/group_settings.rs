@@ -34,8 +34,7 @@ pub(super) async fn examine(
 
 /// `brokers` have a topic of the group. Each comes with the group's settings there.
 fn find_missing(group: &str, brokers: &[(&Place, Option<&FullGroup>)]) -> Option<Finding> {
-    let remedy =
-        "set the group at all brokers with `mqadmin updateSubGroup --patch -c CLUSTER -g GROUP`";
+    let remedy = "add the group there with `mqadmin group create GROUP`";
     let (place, _) = brokers.iter().find(|(_, settings)| settings.is_none())?;
     let what = format!("group {group} at {}", place.broker);
     let reason = "that broker has one of the group's topics, and its messages wait";

@@ -39,7 +39,7 @@ pub(super) async fn examine(
             "dead letters",
             format!("group {group}: {count} not handled"),
             "the group has given up on them, and they expire like all messages",
-            "`mqadmin deadLetterList -g GROUP` shows why; `deadLetterReplay` sends them again, `deadLetterDiscard` gives up on them",
+            "`mqadmin dlq list GROUP` shows why; `dlq replay` sends them again, `dlq discard` gives up on them",
         )
         .of_group(group)
     }));
@@ -60,7 +60,7 @@ pub(super) async fn examine(
                         text::count_as(group.diff, "message waits", "messages wait")
                     ),
                     "no member is connected to any master",
-                    "start a consumer, or delete the group with `mqadmin deleteSubGroup`",
+                    "start a consumer, or delete the group with `mqadmin group delete GROUP`",
                 )
                 .of_group(&group.group),
             );
@@ -220,7 +220,7 @@ async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Findi
                 "too many in flight",
                 format!("group {group} at {broker}"),
                 "it gets no new messages until it acknowledges some",
-                "`mqadmin consumerProgress -g GROUP` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together",
+                "`mqadmin group describe GROUP` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together",
             )
             .of_group(group)
         }));
@@ -231,7 +231,7 @@ async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Findi
                 "no order",
                 format!("group {group} for {topic}"),
                 "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
-                "`mqadmin updateSubGroup --patch -o true`, or let the consumers ask for order",
+                "`mqadmin group alter GROUP --set consumeMessageOrderly=true`, or let the consumers ask for order",
             )
             .of_group(group)
         }));

@@ -34,10 +34,9 @@ fn describe(quota: &Quota) -> Finding {
     } else {
         "it has refused sends in the last minute".to_owned()
     };
-    let command = match &*usage.kind {
-        "topic" => "updateTopic --patch -t",
-        "group" => "updateSubGroup --patch -g",
-        _ => "updateAccountQuota -u",
+    let kind = match &*usage.kind {
+        "account" => "user",
+        kind => kind,
     };
     let found = finding(
         Severity::Warning,
@@ -50,7 +49,7 @@ fn describe(quota: &Quota) -> Finding {
         ),
         reason,
         format!(
-            "if that is not intended, raise it with `mqadmin {command} {name} -b {} --attributes +{key}=N`",
+            "if that is not intended, raise it with `mqadmin quota set {kind} {name} {key}=N -b {}`",
             quota.broker
         ),
     );

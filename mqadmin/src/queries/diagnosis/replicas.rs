@@ -200,7 +200,7 @@ pub(super) fn without_master(places: &[Place], found: &mut Vec<Finding>) {
                 "no master",
                 format!("{broker} has only slaves: {}", slaves.join(", ")),
                 "it takes no messages; consumers get those that the slaves have",
-                "start its master; if that is lost, `mqadmin electMaster` makes a slave the master",
+                "start its master; if that is lost, `mqadmin broker elect` makes a slave the master",
             ));
         }
     }

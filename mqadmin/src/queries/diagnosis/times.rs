@@ -36,9 +36,7 @@ pub(super) async fn examine(cx: &Context, alive: &[&Place], found: &mut Vec<Find
                 "retention differs",
                 format!("{key} of {set}: {}", values.join(", ")),
                 "how long a message is kept depends on which member is master",
-                format!(
-                    "`mqadmin updateBrokerConfig -b {set} -k {key} -v HOURS` sets it on all members"
-                ),
+                format!("`mqadmin broker alter {set} --set {key}=HOURS` sets it on all members"),
             ));
         }
     }

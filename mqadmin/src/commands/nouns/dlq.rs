@@ -1,0 +1,56 @@
+//! `mqadmin dlq`.
+
+use clap::Args;
+
+use super::{Noun, Verb, positional};
+use crate::command::{CommandSpec, Run};
+use crate::commands::dead_letters::{DeadLetterListArgs, HandleArgs, handle, list, show};
+use crate::operations::dead_letters::Handling;
+
+pub(super) const NOUN: Noun = Noun {
+    name: "dlq",
+    synonyms: &["dead-letters", "dead-letter", "deadletters"],
+    verbs: &[
+        Verb::Own(CommandSpec {
+            name: "dlq list",
+            about: "List a group's dead letters with their errors, or count those of all groups",
+            example: "dlq list billing --begin -2h",
+            danger: None,
+            run: &Run::of(async |cx, args: &OfGroup<DeadLetterListArgs>| {
+                list(cx, &args.flat).await
+            }),
+        }),
+        Verb::Own(CommandSpec {
+            name: "dlq show",
+            about: "Show dead letters with their properties and bodies",
+            example: "dlq show billing -k order-17",
+            danger: None,
+            run: &Run::of(show),
+        }),
+        Verb::Own(CommandSpec {
+            name: "dlq replay",
+            about: "Send dead letters to their group again",
+            example: "dlq replay billing --all",
+            danger: Some("delivers dead letters to the group again"),
+            run: &Run::of(async |cx, args: &OfGroup<HandleArgs>| {
+                handle(cx, &args.flat, Handling::Replay).await
+            }),
+        }),
+        Verb::Own(CommandSpec {
+            name: "dlq discard",
+            about: "Give up on dead letters, so that they no longer count",
+            example: "dlq discard billing -k order-17",
+            danger: Some("takes dead letters off the list without delivering them"),
+            run: &Run::of(async |cx, args: &OfGroup<HandleArgs>| {
+                handle(cx, &args.flat, Handling::Discard).await
+            }),
+        }),
+    ],
+};
+
+#[derive(Args)]
+#[command(mut_arg("group", positional))]
+struct OfGroup<A: Args> {
+    #[command(flatten)]
+    flat: A,
+}

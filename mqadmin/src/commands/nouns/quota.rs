@@ -1,0 +1,144 @@
+//! `mqadmin quota`.
+
+use std::str::FromStr;
+
+use clap::Args;
+use minimq_protocol::internal::attributes::{CONSUME_RATE, SEND_BYTES, SEND_RATE};
+
+use super::differences::compared;
+use super::settings::{Changes, Setting};
+use super::{Noun, Verb, group, optional_cluster, topic};
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::quotas::{UpdateAccountQuotaArgs, update_account};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::settings::{account_quotas, of_attributes};
+use crate::reach::Needs;
+use crate::target::Target;
+use crate::values::{WrongValue, choice};
+
+pub(super) const NOUN: Noun = Noun {
+    name: "quota",
+    synonyms: &["quotas"],
+    verbs: &[
+        Verb::Alias("list", "quotaStatus"),
+        Verb::Own(CommandSpec {
+            name: "quota set",
+            about: "Limit how fast a topic, group or user may send or consume at each broker",
+            example: "quota set user shop send.rate=1000 consume.rate=2000",
+            danger: None,
+            run: &Run::of(async |cx, args: &SetArgs| {
+                change(cx, &args.owner, Changes::new(&args.limits, &[])?).await
+            }),
+        }),
+        Verb::Own(CommandSpec {
+            name: "quota unset",
+            about: "Remove quotas of a topic, group or user",
+            example: "quota unset topic Orders send.rate",
+            danger: None,
+            run: &Run::of(async |cx, args: &UnsetArgs| {
+                change(cx, &args.owner, Changes::new(&[], &args.quotas)?).await
+            }),
+        }),
+    ],
+};
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct Owner {
+    /// topic, group or user
+    kind: OwnerKind,
+    /// Its name; a user may also be an account of plain_acl.yml
+    name: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct SetArgs {
+    #[command(flatten)]
+    owner: Owner,
+    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users
+    #[arg(required = true)]
+    limits: Vec<Setting>,
+}
+
+#[derive(Args)]
+struct UnsetArgs {
+    #[command(flatten)]
+    owner: Owner,
+    /// send.rate, send.bytes or consume.rate
+    #[arg(required = true)]
+    quotas: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+enum OwnerKind {
+    Topic,
+    Group,
+    User,
+}
+
+impl FromStr for OwnerKind {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        // `quota list` calls a user an account.
+        let text = if text == "account" { "user" } else { text };
+        choice(
+            text,
+            &[
+                ("topic", Self::Topic),
+                ("group", Self::Group),
+                ("user", Self::User),
+            ],
+        )
+    }
+}
+
+impl OwnerKind {
+    fn quotas(self) -> &'static [&'static str] {
+        match self {
+            Self::Topic => &[SEND_RATE.key, SEND_BYTES.key],
+            Self::Group => &[CONSUME_RATE.key],
+            Self::User => &[SEND_RATE.key, SEND_BYTES.key, CONSUME_RATE.key],
+        }
+    }
+}
+
+async fn change(cx: &Context, owner: &Owner, changes: Changes) -> Outcome {
+    let Owner { kind, name, target } = owner;
+    if let Some(key) = changes
+        .keys()
+        .iter()
+        .find(|key| !kind.quotas().contains(&key.as_str()))
+    {
+        return Err(Failure::Usage(format!(
+            "{name} can have no quota {key}: choose {}",
+            kind.quotas().join(" or ")
+        )));
+    }
+    match kind {
+        OwnerKind::Topic => topic::change(cx, name, changes, target).await,
+        OwnerKind::Group => group::change(cx, name, changes, target, "changed").await,
+        OwnerKind::User => change_account(cx, name, &changes, target).await,
+    }
+}
+
+async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Target) -> Outcome {
+    let args = UpdateAccountQuotaArgs {
+        target: target.or_only_cluster(cx).await?,
+        account: name.to_owned(),
+        attributes: changes.attributes()?.unwrap_or_default(),
+    };
+    let read = async |cx: &Context| {
+        let brokers = args.target.keepers(cx, Needs::Master).await?;
+        let (answers, _) = cx.each(&brokers, |addr| account_quotas(cx, addr)).await?;
+        Ok(Vec::from_iter(
+            answers
+                .iter()
+                .map(|(_, accounts)| of_attributes(accounts.get(name))),
+        ))
+    };
+    compared(cx, &changes.keys(), read, update_account(cx, &args)).await
+}

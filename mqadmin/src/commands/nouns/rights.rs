@@ -1,0 +1,299 @@
+//! `user grant` and `user revoke`. A broker replaces all entries of a resource at once, so these verbs read them, and send them back
+//! with the actions changed.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_common::acl::internal::Actions;
+use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
+
+use super::optional_cluster;
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::replaced_entries::normalized;
+use crate::commands::users::{change_everywhere, check_exists};
+use crate::context::{Context, Place};
+use crate::target::Target;
+use crate::values::{List, WrongValue};
+
+const POLICY: &str = "Custom";
+const ALL: &str = "All";
+
+pub(super) const GRANT: CommandSpec = CommandSpec {
+    name: "user grant",
+    about: "Allow or deny actions to a user, and keep its other rights",
+    example: "user grant shop Pub,Sub Topic:Orders Group:shop",
+    danger: None,
+    run: &Run::of(grant),
+};
+
+pub(super) const REVOKE: CommandSpec = CommandSpec {
+    name: "user revoke",
+    about: "Take back actions that were granted, and keep the others",
+    example: "user revoke shop Pub Topic:Orders",
+    danger: Some("changes what the user may do"),
+    run: &Run::of(revoke),
+};
+
+type ActionNames = BTreeSet<&'static str>;
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct RightArgs {
+    /// The user
+    user: String,
+    /// Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,
+    #[arg(value_parser = parse_actions)]
+    actions: ActionNames,
+    /// Such as Topic:Orders, Group:billing-*, Cluster:NAME or *
+    #[arg(required = true)]
+    resources: Vec<List>,
+    /// Means an entry that denies the actions
+    #[arg(long)]
+    deny: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct GrantArgs {
+    #[command(flatten)]
+    right: RightArgs,
+    /// Only for clients at these addresses or CIDR blocks, separated by ,
+    #[arg(short = 'i', long = "sourceIp")]
+    source_ip: Option<List>,
+}
+
+/// The single actions that a name stands for.
+fn named(name: &str) -> impl Iterator<Item = &'static str> {
+    let is_meant = move |known: &&str| {
+        [*known, ALL]
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(name.trim()))
+    };
+    Actions::ALL.names().filter(is_meant)
+}
+
+fn parse_actions(text: &str) -> Result<ActionNames, WrongValue> {
+    match text.split(',').find(|name| named(name).next().is_none()) {
+        Some(wrong) => Err(WrongValue::new(
+            wrong,
+            "Pub, Sub, Create, Update, Delete, Get, List or All",
+        )),
+        None => Ok(text.split(',').flat_map(named).collect()),
+    }
+}
+
+fn actions_of(entry: &PolicyEntryInfo) -> ActionNames {
+    entry.actions.iter().flat_map(|name| named(name)).collect()
+}
+
+fn names(actions: &ActionNames) -> Vec<String> {
+    if actions.len() == Actions::NAMED.len() {
+        return vec![ALL.to_owned()];
+    }
+    let names = Actions::ALL.names().filter(|name| actions.contains(name));
+    names.map(str::to_owned).collect()
+}
+
+impl RightArgs {
+    fn resources(&self) -> impl Iterator<Item = &str> {
+        self.resources
+            .iter()
+            .flat_map(|list| &list.0)
+            .map(String::as_str)
+    }
+
+    fn subject(&self) -> String {
+        format!("User:{}", self.user)
+    }
+
+    fn decision(&self) -> &'static str {
+        if self.deny { "Deny" } else { "Allow" }
+    }
+
+    fn has_decision(&self, entry: &PolicyEntryInfo) -> bool {
+        entry.decision.eq_ignore_ascii_case(self.decision())
+    }
+
+    /// Such as `Allow Pub,Sub on Topic:Orders`.
+    fn rule(&self, resources: &str) -> String {
+        format!(
+            "{} {} on {resources}",
+            self.decision(),
+            names(&self.actions).join(",")
+        )
+    }
+
+    async fn entries(&self, cx: &Context, addr: &str) -> Result<Vec<PolicyEntryInfo>, Error> {
+        let acl = cx
+            .admin
+            .acl(addr, &self.subject())
+            .await?
+            .unwrap_or_default();
+        let is_custom = |policy: &PolicyInfo| {
+            policy
+                .policy_type
+                .as_deref()
+                .is_none_or(|kind| kind == POLICY)
+        };
+        Ok(acl
+            .policies
+            .into_iter()
+            .filter(is_custom)
+            .flat_map(|policy| policy.entries)
+            .collect())
+    }
+
+    /// Lets `edit` change the entries of each resource, at each broker. Entries without actions go.
+    async fn edit(
+        &self,
+        cx: &Context,
+        result: &str,
+        edit: impl Fn(&str, &mut Vec<PolicyEntryInfo>),
+    ) -> Outcome {
+        let target = self.target.or_only_cluster(cx).await?;
+        // An address needs no name server.
+        let places = cx.places(None).await.unwrap_or_default();
+        let change = async |addr: &str| {
+            // A slave may be behind, and must not bring back a right that is gone.
+            let present = self
+                .entries(cx, master_of(&places, addr).unwrap_or(addr))
+                .await?;
+            let (mut kept, mut emptied) = (Vec::new(), Vec::new());
+            for resource in self.resources() {
+                let mut entries = Vec::from_iter(of_resource(&present, resource).cloned());
+                edit(resource, &mut entries);
+                entries.retain(|entry| !entry.actions.is_empty());
+                if entries.is_empty() {
+                    emptied.push(resource);
+                }
+                kept.append(&mut entries);
+            }
+            self.store(cx, addr, kept, &emptied).await
+        };
+        let report = change_everywhere(cx, &target, result, change).await?;
+        let rule = self.rule(&Vec::from_iter(self.resources()).join(", "));
+        Ok(report
+            .without_text()
+            .line(format!("user {}: {result} {rule}", self.user)))
+    }
+
+    async fn store(
+        &self,
+        cx: &Context,
+        addr: &str,
+        entries: Vec<PolicyEntryInfo>,
+        emptied: &[&str],
+    ) -> Result<(), Error> {
+        let mut acl = AclInfo::default();
+        acl.subject = self.subject();
+        if !entries.is_empty() {
+            let mut policy = PolicyInfo::default();
+            policy.policy_type = Some(POLICY.to_owned());
+            policy.entries = entries;
+            acl.policies.push(policy);
+            cx.admin.update_acl(addr, &acl).await?;
+        }
+        for resource in emptied {
+            cx.admin
+                .delete_acl_entry(addr, &acl.subject, POLICY, resource)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// A warning for each action that a wider entry, or the user's type, still allows.
+    async fn remaining_rights(&self, cx: &Context, addr: &str) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for resource in self.resources() {
+            for action in &self.actions {
+                // Brokers answer only for single resources, and not to every account.
+                if let Ok(verdict) = cx
+                    .admin
+                    .check_access(addr, &self.user, action, resource, None)
+                    .await
+                    && verdict.allowed
+                {
+                    warnings.push(format!(
+                        "{} may still {action} {resource}: {}",
+                        self.user, verdict.rule
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+}
+
+fn master_of<'p>(places: &'p [Place], addr: &str) -> Option<&'p str> {
+    let member = places.iter().find(|place| place.addr == addr)?;
+    let master = places
+        .iter()
+        .find(|place| place.broker == member.broker && place.id == 0)?;
+    Some(&master.addr)
+}
+
+fn of_resource<'e>(
+    entries: &'e [PolicyEntryInfo],
+    resource: &str,
+) -> impl Iterator<Item = &'e PolicyEntryInfo> + use<'e> {
+    let resource = normalized(resource);
+    entries
+        .iter()
+        .filter(move |entry| normalized(&entry.resource) == resource)
+}
+
+async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outcome {
+    let addresses = source_ip.clone().unwrap_or_default().0;
+    let add = |resource: &str, entries: &mut Vec<PolicyEntryInfo>| {
+        let mut granted = right.actions.clone();
+        for entry in entries.iter_mut() {
+            if BTreeSet::from_iter(&entry.source_ips) != BTreeSet::from_iter(&addresses) {
+                continue;
+            }
+            if right.has_decision(entry) {
+                granted.append(&mut actions_of(entry));
+                entry.actions.clear();
+            } else {
+                entry.actions = names(&(&actions_of(entry) - &right.actions));
+            }
+        }
+        let mut entry = PolicyEntryInfo::default();
+        entry.actions = names(&granted);
+        entry.decision = right.decision().to_owned();
+        entry.resource = resource.to_owned();
+        entry.source_ips.clone_from(&addresses);
+        entries.push(entry);
+    };
+    right.edit(cx, "granted", add).await
+}
+
+async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
+    let target = right.target.or_only_cluster(cx).await?;
+    let is_meant = |entry: &PolicyEntryInfo| {
+        right.has_decision(entry) && !actions_of(entry).is_disjoint(&right.actions)
+    };
+    for resource in right.resources() {
+        let what = format!(
+            "an entry `{}` of user {} (see `mqadmin user describe`)",
+            right.rule(resource),
+            right.user
+        );
+        let exists = async |addr: &str| {
+            Ok(of_resource(&right.entries(cx, addr).await?, resource).any(is_meant))
+        };
+        check_exists(cx, &target, &what, exists).await?;
+    }
+    let remove = |_: &str, entries: &mut Vec<PolicyEntryInfo>| {
+        for entry in entries.iter_mut().filter(|entry| is_meant(entry)) {
+            entry.actions = names(&(&actions_of(entry) - &right.actions));
+        }
+    };
+    let report = right.edit(cx, "revoked", remove).await?;
+    let changed = report.json()["brokers"][0].as_str().map(str::to_owned);
+    Ok(match changed.filter(|_| !right.deny && !cx.dry_run) {
+        Some(addr) => report.with_warnings(right.remaining_rights(cx, &addr).await),
+        None => report,
+    })
+}

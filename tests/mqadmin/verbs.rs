@@ -1,0 +1,389 @@
+//! The verbs for everyday tasks, and what a terminal shows of them.
+
+use minimq::{Cluster, Role};
+use serde_json::{Value, json};
+
+use super::service::{Fault, Service, dead_letters, fill};
+use super::support::{Lab, WAIT, bare, runtime};
+use super::terminal::on_terminal;
+use super::users::with_users;
+use crate::processes::Setup;
+
+const ROOT: &str = "--access-key root --secret-key root-hidden";
+const APP: &str = "--access-key app --secret-key app-hidden";
+
+fn json(lab: &Lab, line: &str) -> Value {
+    serde_json::from_str(&lab.ok(&format!("{line} --json"))).unwrap()
+}
+
+fn bodies(found: &Value) -> Vec<&str> {
+    let messages = found["messages"].as_array().unwrap().iter();
+    let mut bodies = Vec::from_iter(messages.map(|message| message["body"].as_str().unwrap()));
+    bodies.sort_unstable();
+    bodies
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in:\n{text}");
+}
+
+#[test]
+fn dead_letters_at_two_sets_are_listed_shown_replayed_and_discarded() {
+    let lab = Lab::start(&[], 2);
+    lab.topic("T", 1);
+    lab.ok("group create G");
+    assert_has(&lab.ok("dlq list G"), "0 of 0 dead letters");
+    let service = Service::start(&lab, "G", "T", Fault::Rejects);
+    fill(&lab, ("T", "broker-a", 0), "A", &["bad1", "bad2"]);
+    fill(&lab, ("T", "broker-b", 0), "B", &["bad3"]);
+    dead_letters(&lab, "G", 3);
+    assert_eq!(
+        json(&lab, "dlq list"),
+        json!([{ "group": "G", "count": 3 }])
+    );
+    assert_eq!(lab.ok("dlq list G"), lab.ok("deadLetterList -g G"));
+    assert_eq!(bodies(&json(&lab, "dlq show G")), ["bad1", "bad2", "bad3"]);
+    assert_eq!(json(&lab, "dlq show G --max 2")["more"], true);
+    let shown = lab.ok("dlq show G -k bad3");
+    assert_has(&shown, "Message Body:        bad3\n");
+    assert_has(&shown, "Sent to:             T\n");
+    assert_has(&lab.fails("dlq show G -k other", 5), "`mqadmin dlq list G`");
+    lab.fails("dlq show Typo", 5);
+    lab.fails("dlq replay G", 1);
+    service.mend();
+    assert_eq!(json(&lab, "dlq replay G --tag B")["count"], 1);
+    service.gets("bad3", 1);
+    assert_eq!(json(&lab, "dlq discard G --all")["count"], 2);
+    assert_eq!(json(&lab, "dlq list"), json!([]));
+}
+
+#[test]
+fn messages_are_found_by_key_id_and_content() {
+    let lab = Lab::shared();
+    lab.topic("Searched", 1);
+    let (small, large) = (r#"{"total":5}"#, r#"{"total":500}"#);
+    lab.send("Searched", small, "-k k1 -b broker-a");
+    let id = lab.send("Searched", large, "-k k1 -b broker-b");
+    lab.send("Searched", "{}", "-k k2 -b broker-b");
+    let search = |options: &str| json(&lab, &format!("topic search Searched {options}"));
+    WAIT.until("the index", || bodies(&search("-k k1")) == [large, small]);
+    let offset_id = search(&format!("--id {id}"))["messages"][0]["offsetId"].clone();
+    for options in [
+        &format!("-i {}", offset_id.as_str().unwrap()),
+        "--where $.total>100",
+        "--key k1 --where $.total>100",
+        "-k k1 --max 1",
+    ] {
+        let found = search(options);
+        assert_eq!(bodies(&found), [large], "{options}");
+        assert_eq!(found["messages"][0]["broker"], "broker-b", "{options}");
+    }
+    assert_has(
+        &lab.ok("topic search Searched -k k1"),
+        &format!("BODY: {small}\n2 found\n"),
+    );
+    for options in ["-k none", "-i none", "-k k1 --end -1h"] {
+        assert!(bodies(&search(options)).is_empty(), "{options}");
+    }
+    for options in [
+        "-k k -i i",
+        "-k k --sql a>1",
+        "-i i --limit 5",
+        "-k k --resume a:1",
+    ] {
+        assert_has(
+            &lab.fails(&format!("topic search Searched {options}"), 1),
+            "has no effect with",
+        );
+    }
+}
+
+#[test]
+fn a_paused_group_gets_nothing_until_it_is_resumed() {
+    let lab = Lab::start(&[], 2);
+    lab.topic("T", 1);
+    lab.fails("group pause G", 5);
+    lab.ok("group create G --retries 3");
+    lab.ok("topic produce T one");
+    assert_has(
+        &lab.ok("group pause G"),
+        "\n  consumeEnable: true -> false\n",
+    );
+    assert_eq!(lab.line("topic consume T -g G --idle 1").out, "");
+    let resumed = json(&lab, "group resume G");
+    assert_eq!(
+        resumed["changes"],
+        json!([{ "key": "consumeEnable", "from": ["false"], "to": ["true"] }])
+    );
+    assert_eq!(
+        lab.ok("topic consume T -g G --max 1 --idle 0 --each body"),
+        "one\n"
+    );
+    assert_has(
+        &lab.ok("group alter G --retries 3"),
+        "retryMaxTimes: 3 (unchanged)",
+    );
+}
+
+#[test]
+fn changes_name_the_old_and_the_new_value() {
+    let lab = with_users(2, 1);
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    for line in [
+        "topic create T --queues 2",
+        "group create G",
+        "user create app -p app-hidden",
+    ] {
+        ok(line);
+    }
+    for (line, change) in [
+        (
+            "topic alter T --queues 3 -b broker-b",
+            "writeQueueNums: 2 -> 3",
+        ),
+        ("topic alter T --queues 4", "readQueueNums: 2 or 3 -> 4"),
+        ("group alter G --retries 3", "retryMaxTimes: 16 -> 3"),
+        ("user alter app -t Super", "userType: Normal -> Super"),
+        ("cluster alter --set maxMessageSize=9000", " -> 9000"),
+        (
+            "broker alter broker-a --set maxMessageSize=8000",
+            "maxMessageSize: 9000 -> 8000",
+        ),
+        (
+            "quota set topic T send.rate=50",
+            "send.rate: (not set) -> 50",
+        ),
+        (
+            "quota set group G consume.rate=60",
+            "consume.rate: (not set) -> 60",
+        ),
+        (
+            "quota set user app send.rate=70 send.bytes=9000",
+            "send.rate: (not set) -> 70",
+        ),
+        (
+            "quota unset user app send.bytes",
+            "send.bytes: 9000 -> (not set)",
+        ),
+    ] {
+        assert_has(&ok(line), change);
+    }
+    let quotas = json(&lab, &format!("quota list {ROOT}"));
+    let mut limits = Vec::from_iter(
+        quotas
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|quota| quota["limit"].as_i64().unwrap()),
+    );
+    limits.sort_unstable();
+    assert_eq!(limits, [50, 50, 60, 60, 70, 70]);
+    for (line, status) in [
+        ("quota set topic T consume.rate=1", 1),
+        ("quota set topic T perm=4", 1),
+        ("quota set queue T send.rate=1", 1),
+        ("quota set topic T", 1),
+        ("quota set topic T send.rate=fast", 3),
+        ("quota set topic Typo send.rate=1", 5),
+        ("quota set user typo send.rate=1", 3),
+    ] {
+        lab.fails(&format!("{line} {ROOT}"), status);
+    }
+}
+
+#[test]
+fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
+    let lab = with_users(2, 2);
+    let run = |line: &str| lab.line(&format!("{line} {ROOT}"));
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    let may = |right: &str| {
+        let members = lab.cluster.brokers().iter().chain(lab.cluster.slaves());
+        let verdicts =
+            members.map(|addr| json(&lab, &format!("aclCheck app {right} -b {addr} {ROOT}")));
+        let verdicts = Vec::from_iter(verdicts.map(|verdict| verdict[0]["allowed"] == true));
+        assert_eq!(verdicts, [verdicts[0]; 4], "{right}");
+        verdicts[0]
+    };
+    ok("cluster wait --brokers 4");
+    ok("topic create T");
+    ok("group create G");
+    assert_eq!(run("user grant app Pub Topic:T").status, 3);
+    ok("user create app -p app-hidden");
+    for line in [
+        "user grant app All *",
+        "group pause G",
+        "quota set user app send.rate=1",
+        "topic search T -k k",
+        "broker elect broker-a",
+    ] {
+        let refused = lab.line(&format!("{line} {APP}"));
+        assert!(
+            refused.status != 0 && refused.out.is_empty(),
+            "{line}: {refused:?}"
+        );
+    }
+    ok("user grant app Pub Topic:T --dry-run");
+    assert!(!may("Pub Topic:T"));
+    ok("user grant app Pub Topic:T");
+    assert_eq!(
+        ok("user grant app sub Topic:T Group:G"),
+        "user app: granted Allow Sub on Topic:T, Group:G\n"
+    );
+    assert!(may("Pub Topic:T") && may("Sub Topic:T") && may("Sub Group:G"));
+    ok("user revoke app Pub Topic:T");
+    assert!(!may("Pub Topic:T") && may("Sub Topic:T"));
+    assert_eq!(run("user revoke app Pub Topic:T").status, 5);
+
+    ok("user grant app All Topic:*");
+    ok("user grant app Pub Topic:T --deny");
+    ok("user grant app Get Topic:T -i 192.0.2.0/24");
+    assert!(!may("Pub Topic:T") && may("Pub Topic:Other"));
+    assert_has(
+        &run("user revoke app Sub Topic:T").err,
+        "app may still Sub Topic:T",
+    );
+    assert!(!may("Pub Topic:T"));
+    ok("user revoke app Pub Topic:T --deny");
+    assert!(may("Pub Topic:T"));
+    ok("user revoke app All Topic:* Topic:T,Group:G");
+    assert_eq!(
+        json(&lab, &format!("user describe app {ROOT}"))["policies"],
+        json!([])
+    );
+    assert_eq!(run("user grant app Read Topic:T").status, 1);
+    assert_has(&run("user grant app Pub T").err, "Topic:Orders");
+}
+
+#[test]
+fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
+    let builder = Cluster::builder().replicas(2).filter_servers(0);
+    let lab = Lab {
+        cluster: runtime().block_on(builder.start()).unwrap(),
+    };
+    lab.ok("cluster wait --brokers 2");
+    lab.topic("T", 1);
+    let id = lab.json("sendMessage -t T -p kept")["offsetId"].clone();
+    lab.fails("broker elect broker-x", 5);
+    WAIT.until("the election", || {
+        lab.line("broker elect broker-a").status == 0
+    });
+    let master = &lab.cluster.slaves()[0];
+    WAIT.until("the new master", || {
+        let route: Value =
+            serde_json::from_str(&lab.line("topicRoute -t T --json").out).unwrap_or_default();
+        route["brokerDatas"][0]["brokerAddrs"]["0"] == **master
+    });
+    runtime()
+        .block_on(lab.cluster.stop_role(Role::Broker(0)))
+        .unwrap();
+    let found = json(&lab, &format!("topic search T -i {}", id.as_str().unwrap()));
+    assert_eq!(bodies(&found), ["kept"]);
+    let folder = tempfile::tempdir().unwrap();
+    lab.ok(&format!("backup {}", folder.path().display()));
+    assert!(folder.path().read_dir().unwrap().count() > 0);
+}
+
+#[test]
+fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 2);
+    lab.topic("%RETRY%G", 1);
+    lab.ok("group create G");
+    lab.ok("topic produce T a b c");
+    lab.stored("T", 3);
+    lab.ok("group seek G --to start -t T");
+    lab.ok("group pause G");
+    let shown = |line| on_terminal(lab.name_server(), line, "", true).1;
+    let rows = |line| {
+        Vec::from_iter(
+            shown(line)
+                .lines()
+                .skip(1)
+                .map(|row| Vec::from_iter(row.split_whitespace().take(5)).join(" ")),
+        )
+    };
+    let topics = rows("topic list");
+    assert!(
+        topics.len() == 1 && topics[0].starts_with("T 2 3 ") && topics[0].ends_with(" 3"),
+        "{topics:?}"
+    );
+    assert_eq!(rows("group list"), ["G paused 0 3 T"]);
+    for (line, state, first_in_pipe) in [
+        (
+            "topic describe T",
+            "Topic T is open, and has 3 messages in 2 queues. The largest lag is 3.",
+            "#Setting",
+        ),
+        (
+            "group describe G",
+            "Group G is paused. Its lag is 3.",
+            "#Setting",
+        ),
+        (
+            "broker describe broker-a",
+            "Broker broker-a: master ",
+            "=====",
+        ),
+        ("group list --all", "#Addr", "#Addr"),
+        ("topic list --all", "%RETRY%G", "%RETRY%G\n"),
+    ] {
+        assert!(shown(line).starts_with(state), "{}", shown(line));
+        let piped = lab.ok(line.trim_end_matches(" --all"));
+        assert!(piped.starts_with(first_in_pipe), "{piped}");
+    }
+}
+
+#[test]
+fn a_common_option_has_its_effect_or_gets_a_warning() {
+    let lab = Lab::shared();
+    assert_has(
+        &lab.fails("cluster wait --brokers 99 --timeout 0.5", 3),
+        "mqadmin cluster wait: not ready after 0.5 s",
+    );
+    for (line, warning) in [
+        ("completion bash --timeout 5", "--timeout has no effect"),
+        ("storeVerify none --parallel 4", "--parallel has no effect"),
+        (
+            "archive list none --access-key a --secret-key b",
+            "--access-key has no effect",
+        ),
+        ("context list --tls", "--tls has no effect"),
+    ] {
+        assert_has(&bare(line).err, warning);
+    }
+    assert_has(
+        &lab.line("topic tail Typo --timeout 5").err,
+        "not the command",
+    );
+}
+
+#[test]
+fn consume_names_the_sets_whose_messages_it_leaves_out() {
+    let mut cluster = Setup::sets("ab").start_without_catalog();
+    cluster.ok("topic create T --queues 1");
+    for set in ["a", "b"] {
+        WAIT.until("the route", || {
+            cluster
+                .run(&format!("topic produce T {set} -b broker-{set}"))
+                .status
+                == 0
+        });
+    }
+    cluster.ok("topic alter T --set perm=2 -b broker-b");
+    WAIT.until("the warning", || {
+        cluster
+            .run("topic consume T")
+            .err
+            .contains("the messages at broker-b are left out")
+    });
+    cluster.ok("topic alter T --set perm=6");
+    cluster.stop("b");
+    cluster.ok("cluster init --without broker-b");
+    cluster.start("b");
+    let run = WAIT.until("the set outside", || {
+        Some(cluster.run("topic consume T --each body"))
+            .filter(|run| run.err.contains("`mqadmin cluster join broker-b`"))
+    });
+    assert_eq!((run.status, &*run.out), (4, "a\n"));
+}
