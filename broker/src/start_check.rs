@@ -85,7 +85,7 @@ pub(crate) fn refuse_dledger(keys: &BrokerConfig) -> Result<(), StartError> {
     {
         Some(folder) => Err(StartError::Setting(format!(
             "{} belongs to DLedger (enableDLegerCommitLog), whose log mini-MQ cannot read. Nothing was changed. Set another \
-             storePathRootDir, and copy messages with `mqadmin consume` and `mqadmin send`",
+             storePathRootDir, and copy messages with `mqadmin topic consume` and `mqadmin topic produce`",
             folder.display()
         ))),
         None => Ok(()),

@@ -270,7 +270,7 @@ async fn what_cannot_be_received_is_refused_by_name() {
         ),
         (
             receiver(&client).subscribe("T", Filter::wasm("(module)")),
-            "filterDeploy",
+            "filter deploy",
         ),
         (client.receiver("G"), "subscription"),
     ] {

@@ -36,7 +36,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The name server {{ $labels.instance }} takes no part in elections of masters; mqadmin clusterDiagnose says what to do"
+          summary: "The name server {{ $labels.instance }} takes no part in elections of masters; mqadmin cluster health says what to do"
 
       - alert: MinimqSlaveMissing
         expr: minimq_replication_slaves - max_over_time(minimq_replication_slaves[3d]) < 0
@@ -118,13 +118,13 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Broker {{ $labels.node_id }} cannot use its archive, so its disk may fill up; mqadmin archiveStatus says why"
+          summary: "Broker {{ $labels.node_id }} cannot use its archive, so its disk may fill up; mqadmin archive describe says why"
 
       - alert: MinimqArchiveLosesMessages
         expr: delta(minimq_archive_lost_messages[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Messages have left the log of {{ $labels.node_id }} without reaching its archive; mqadmin archiveStatus names the topics"
+          summary: "Messages have left the log of {{ $labels.node_id }} without reaching its archive; mqadmin archive describe names the topics"
 
       - alert: MinimqDamagedRecords
         expr: minimq_damaged_parts > 0

@@ -284,7 +284,7 @@ impl ClusterBuilder {
         };
         if tokio::time::timeout(KNOWN, registered).await.is_err() {
             tracing::warn!(
-                "name server {at} lacks brokers after {KNOWN:?}; `mqadmin clusterList` shows which it has"
+                "name server {at} lacks brokers after {KNOWN:?}; `mqadmin cluster list` shows which it has"
             );
         }
         roles.name_servers[at].fill(running);

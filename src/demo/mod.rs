@@ -87,11 +87,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         &tour.send().await,
         r#"producer.send(Message::new("Demo", "hello").property("SequenceId", "12")).await?"#,
     );
-    report.print(
-        "route",
-        &tour.route().await,
-        "mqadmin topicRoute -n 127.0.0.1:9876 -t Demo",
-    );
+    report.print("route", &tour.route().await, "mqadmin topic describe Demo");
     report.print(
         "WASM filter",
         &tour.wasm_filter().await,

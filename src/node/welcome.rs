@@ -86,10 +86,6 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
         Some(key) => {
             let (admin, authorities) = (admin_file(key), authorities_file(key));
             let (admin, authorities) = (admin.display(), authorities.display());
-            let cluster = settings
-                .options
-                .setting("brokerClusterName")
-                .unwrap_or("DefaultCluster");
             _ = write!(
                 text,
                 "Set up mqadmin with the two files that `minimq node key` has written beside the key. The console takes the same user, {ADMIN}:\n  \
@@ -97,7 +93,7 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
                  mqadmin context use minimq\n\
                  Give an application {authorities}, and a user of its own:\n  \
                  mqadmin user create shop -p PASSWORD\n  \
-                 mqadmin createAcl -c {cluster} -s User:shop -r Topic:Orders,Group:shop -a Pub,Sub -d Allow"
+                 mqadmin user grant shop Pub,Sub Topic:Orders Group:shop"
             );
         }
     }

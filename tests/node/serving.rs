@@ -19,7 +19,7 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
     machines.spawn(1, &[0, 1, 2], "--key cluster.key");
     machines.spawn(2, &[0, 1, 2], "--key cluster.key");
     for machine in 0..3 {
-        machines.node(machine).line("createAcl");
+        machines.node(machine).line("user grant");
         assert!(machines.is_ready(machine));
     }
 

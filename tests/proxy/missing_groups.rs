@@ -102,7 +102,7 @@ async fn a_group_that_is_being_deleted_is_not_copied_back() {
     is(
         &sdk.try_receive(&request).await.0,
         CONSUMER_GROUP_NOT_FOUND,
-        "updateSubGroup",
+        "group create",
     );
     assert_eq!(settings_at(&lab, 0, "G"), None);
 }

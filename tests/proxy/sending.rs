@@ -96,7 +96,7 @@ async fn brokers_that_create_nothing_are_obeyed() {
     is(
         &sdk.route("T").await.status,
         TOPIC_NOT_FOUND,
-        "Otherwise create it with `mqadmin updateTopic -t T",
+        "Otherwise create it with `mqadmin topic create T",
     );
     is(
         &sdk.try_send(&[message("T", "x")]).await.status,
@@ -108,7 +108,7 @@ async fn brokers_that_create_nothing_are_obeyed() {
     is(
         &sdk.try_receive(&receive_request("G", "T")).await.0,
         CONSUMER_GROUP_NOT_FOUND,
-        "updateSubGroup -g G",
+        "group create G",
     );
     lab.ok("deleteTopic -c DefaultCluster -t T --yes");
     is(

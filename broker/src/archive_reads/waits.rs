@@ -78,7 +78,7 @@ impl Waits {
 pub(crate) fn unanswered() -> io::Error {
     io::Error::new(
         io::ErrorKind::TimedOut,
-        "no answer in time: try again, or see `mqadmin archiveStatus`",
+        "no answer in time: try again, or see `mqadmin archive describe`",
     )
 }
 

@@ -162,7 +162,7 @@ impl Archiver {
         if !repair.found.is_empty() && asked.or_else(|| self.listed_hours(topic)).is_none() {
             return Err(Refusal::error(format!(
                 "topic {topic} has messages in the archive, but no reserve.time, so they would expire at once: set it with `mqadmin \
-                 updateTopic` first"
+                 topic alter {topic} --set reserve.time=TIME` first"
             )));
         }
         Ok(())

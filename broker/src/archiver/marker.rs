@@ -84,17 +84,17 @@ impl Archiver {
             (Some(owner), _) if has_file || owner.tenure == Tenure::Restored => format!(
                 "this broker was restored from a backup, and only reads {place}. If the original broker is gone for good, stop this one \
                  and run `mqbroker --restore-archive`. To do without the messages that were archived after the backup, run `mqadmin \
-                 archiveAdopt`"
+                 archive adopt`"
             ),
             (Some(owner), Some(id)) if owner.id == id => return Ok(()),
             (_, Some(_)) => format!(
                 "{place} belongs to another store, so this broker writes nothing there. If that store is gone for good, stop this broker \
-                 and run `mqbroker --restore-archive`. If this one has lost its journal, run `mqadmin archiveAdopt`. Otherwise \
+                 and run `mqbroker --restore-archive`. If this one has lost its journal, run `mqadmin archive adopt`. Otherwise \
                  change archiveLocation"
             ),
             (_, None) => format!(
                 "{place} lacks the marker {MARKER} of this broker set. Check archiveLocation: a folder must be mounted, and shared by \
-                 all members. If the archive is lost, run `mqadmin archiveAdopt`"
+                 all members. If the archive is lost, run `mqadmin archive adopt`"
             ),
         };
         Err(Refusal::error(why))

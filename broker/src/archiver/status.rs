@@ -156,7 +156,7 @@ impl Archiver {
             .held
             .filter(|(_, since)| since.elapsed() >= LONGEST_HOLD)?;
         Some(format!(
-            "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin archiveStatus`, and \
+            "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin archive describe`, and \
              that all members have the same fileReservedTime and deadLetterReserveTime"
         ))
     }

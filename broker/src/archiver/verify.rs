@@ -156,8 +156,8 @@ impl Archiver {
                 .contains(&segment)
             {
                 return Some(format!(
-                    "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin archiveVerify`. \
-                     To give its messages up, delete it and run `mqadmin archiveAdopt`"
+                    "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin archive verify`. \
+                     To give its messages up, delete it and run `mqadmin archive adopt`"
                 ));
             }
             self.findings.lock().damaged.remove(&name);

@@ -134,7 +134,7 @@ impl Catalog {
         if self.has_stored_after(topic, limit_ms)? || self.has_waiting_after(topic, limit_ms)? {
             return Err(Refusal::error(format!(
                 "topic {topic} was deleted, but {set} has stored messages there since, so it is closed instead: `mqadmin cluster join \
-                 {set}` keeps all its messages, and another `mqadmin deleteTopic` deletes it at all sets"
+                 {set}` keeps all its messages, and another `mqadmin topic delete` deletes it at all sets"
             )));
         }
         Ok(())

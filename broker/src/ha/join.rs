@@ -159,7 +159,7 @@ impl Replication {
         if is_outdated && self.role.is_elected() {
             return Err(JoinError::Refused(format!(
                 "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
-                 messages are of this set, run mqadmin electMaster -b {}: the next epoch is above both",
+                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
                 join.newest_epoch, part.newest_seen, self.identity.name
             )));
         }

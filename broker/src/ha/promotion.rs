@@ -72,13 +72,13 @@ impl Replication {
     pub(crate) async fn become_master(self: &Arc<Self>, force: bool) -> Result<Elected, Refusal> {
         if self.role.is_elected() {
             return Err(Refusal::error(
-                "the name servers elect the master of this broker's set (enableControllerMode): ask them, with mqadmin electMaster \
-                 -b BROKERNAME",
+                "the name servers elect the master of this broker's set (enableControllerMode): ask them, with `mqadmin broker elect \
+                 BROKERNAME`",
             ));
         }
         let Ok(_one_at_a_time) = self.role.promoting.try_lock() else {
             return Err(Refusal::error(
-                "this broker's role is being changed right now; see clusterList, and try again if need be",
+                "this broker's role is being changed right now; see `mqadmin cluster list`, and try again if need be",
             ));
         };
         let own_role = self.config.get().store.broker_role;

@@ -222,7 +222,7 @@ impl RoleFiles {
         if let Some(assigned) = assigned {
             if role.is_needed(&assigned) {
                 tracing::warn!(
-                    "by mqadmin electMaster this broker has brokerRole={} and brokerId={}, not what its configuration says: \
+                    "by `mqadmin broker elect` this broker has brokerRole={} and brokerId={}, not what its configuration says: \
                      see {}",
                     assigned.role.text(),
                     assigned.id,

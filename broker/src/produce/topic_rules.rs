@@ -18,7 +18,7 @@ pub(super) fn check_queue(topic: &TopicConfig, queue_id: i32) -> Result<(), Refu
     }
     let topic = &topic.topic_name;
     let why = format!(
-        "topic {topic} has no writable queue {queue_id}: see `mqadmin topicRoute -t {topic}`"
+        "topic {topic} has no writable queue {queue_id}: see `mqadmin topic describe {topic}`"
     );
     Err(Refusal::new(response::NO_PERMISSION, why).of_kind(RefusalKind::StaleRoute))
 }
@@ -63,7 +63,7 @@ pub(super) fn check_type(
         return Ok(());
     };
     let why = format!(
-        "topic {topic} takes only messages of type {wanted}, not {}: use another topic, or `mqadmin updateTopic -a +message.type=MIXED`",
+        "topic {topic} takes only messages of type {wanted}, not {}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`",
         wrong.name()
     );
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).of_kind(RefusalKind::WrongMessageType))

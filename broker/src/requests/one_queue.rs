@@ -98,7 +98,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
     if let Some(running) = &running {
         if running.model == Some(MessageModel::Broadcasting) {
             return Err(Refusal::error(format!(
-                "group {group} broadcasts, so each member has an offset of its own: `mqadmin resetOffsetByTime` moves them all"
+                "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
         }
         // The simple consumers of the SDKs are of the type that pulls, but they receive.

@@ -81,7 +81,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         }
         let made = broker.metadata.group_or_create(group).ok_or_else(|| {
             let missing = format!(
-                "group {group} does not exist: create it with `mqadmin updateSubGroup -g {group}`"
+                "group {group} does not exist: create it with `mqadmin group create {group}`"
             );
             broker.metadata.no_group(group, missing)
         })?;

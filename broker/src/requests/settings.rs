@@ -226,6 +226,6 @@ fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result
         return Ok(());
     }
     Err(Refusal::error(format!(
-        "there is no account {account:.300}: create it first, with `mqadmin createUser` or `updateAclConfig`"
+        "there is no account {account:.300}: create it first, with `mqadmin user create` or `updateAclConfig`"
     )))
 }

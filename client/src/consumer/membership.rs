@@ -170,7 +170,7 @@ impl Membership {
             if self.settings.receiving.is_some() {
                 return Err(Error::invalid(
                     "filter",
-                    "a consumer that receives cannot upload one: deploy it with `mqadmin filterDeploy`",
+                    "a consumer that receives cannot upload one: deploy it with `mqadmin filter deploy`",
                 ));
             }
             return self.core.upload_to_all(&upload).await;

@@ -187,7 +187,7 @@ impl Settings {
             if matches!(self.from, StartFrom::Time(_)) {
                 return Err(Error::invalid(
                     "receiving",
-                    "StartFrom::Time needs pulling; or move the group with `mqadmin resetOffsetByTime`",
+                    "StartFrom::Time needs pulling; or move the group with `mqadmin group seek`",
                 ));
             }
         }

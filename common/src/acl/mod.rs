@@ -416,7 +416,7 @@ impl AccessControl {
             .is_ok_and(|users| users.by_name.contains_key(name))
         {
             return Err(AclFileError::Refused(format!(
-                "{name} is a user of ACL 2.0: change it with updateUser and updateAcl"
+                "{name} is a user of ACL 2.0: change it with `mqadmin user alter` and `user grant`"
             )));
         }
         self.change(|files| files.update_account(update))
@@ -434,7 +434,7 @@ impl AccessControl {
             .is_some_and(|account| account.plain.is_none())
         {
             return Err(AclFileError::Refused(format!(
-                "{access_key} is a user of ACL 2.0, and would keep its rights: run deleteUser first"
+                "{access_key} is a user of ACL 2.0, and would keep its rights: run `mqadmin user delete` first"
             )));
         }
         self.change(|files| files.delete_account(access_key))
@@ -521,7 +521,8 @@ impl AccessControl {
         self.reload(&mut stored);
         let Some(files) = &mut stored.account_files else {
             return Err(AclFileError::Refused(
-                "this broker has only users of ACL 2.0: see createUser and createAcl".to_owned(),
+                "this broker has only users of ACL 2.0: see `mqadmin user create` and `user grant`"
+                    .to_owned(),
             ));
         };
         if let Some(fault) = files.fault() {

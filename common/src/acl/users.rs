@@ -95,9 +95,10 @@ impl Users {
         };
         let user = new.changed(info, by_super)?;
         if self.by_name.contains_key(name) {
-            return Err(
-                format!("the user {name} exists already: change it with updateUser").into(),
-            );
+            return Err(format!(
+                "the user {name} exists already: change it with `mqadmin user alter`"
+            )
+            .into());
         }
         if user.password.0.is_empty() {
             return Err(format!("the new user {name} needs a password. To copy users, use copyUser of mini-MQ's mqadmin").into());
@@ -369,6 +370,6 @@ fn policy_type(text: Option<&str>) -> Result<PolicyType, String> {
 }
 
 fn unknown(name: &str) -> UserError {
-    format!("there is no user {name:.LONGEST$}: listUser shows the users, and createUser adds one")
+    format!("there is no user {name:.LONGEST$}: `mqadmin user list` shows the users, and `user create` adds one")
         .into()
 }

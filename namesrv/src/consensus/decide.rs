@@ -89,13 +89,13 @@ pub(super) enum Why {
     NoFirst,
     /// Another broker of a new set has more messages.
     #[error(
-        "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin electMaster`"
+        "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin broker elect`"
     )]
     LongerLog(i64),
     /// Only unreachable brokers have all acknowledged messages.
     #[error(
         "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync set, or elect \
-         another with `mqadmin electMaster`, and lose what only those have"
+         another with `mqadmin broker elect`, and lose what only those have"
     )]
     AllAway,
 }

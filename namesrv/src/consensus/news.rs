@@ -143,7 +143,7 @@ pub(super) enum NotRemoved {
     #[error("the name servers know no broker {0} with brokerId={1}")]
     Unknown(String, i64),
     #[error(
-        "the broker with brokerId={0} at {1} is the master: elect another one first, with mqadmin electMaster"
+        "the broker with brokerId={0} at {1} is the master: elect another one first, with `mqadmin broker elect`"
     )]
     IsMaster(i64, String),
     #[error(

@@ -127,6 +127,6 @@ pub(crate) async fn assignment(
 pub(crate) fn unreadable(topic: &str) -> Refusal {
     Refusal::new(
         code::FORBIDDEN,
-        format!("topic {topic} has no readable queue: see `mqadmin topicRoute -t {topic}`"),
+        format!("topic {topic} has no readable queue: see `mqadmin topic describe {topic}`"),
     )
 }

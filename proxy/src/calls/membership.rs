@@ -198,7 +198,7 @@ impl Call {
                 .unwrap_or_default();
             format!(
                 "if it was created, start its broker sets (see `mqadmin cluster status`). Otherwise \
-                 create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
+                 create it with `mqadmin topic create {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
             )
         };
         if is_of_group || masters.is_empty() {

@@ -64,7 +64,7 @@ pub(crate) async fn send(
     let only_type = rules.only_type;
     if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
         let why = format!(
-            "topic {topic} has no priorities: use another topic, or `mqadmin updateTopic -a +message.type=PRIORITY`"
+            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
         );
         return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
     }
@@ -73,7 +73,7 @@ pub(crate) async fn send(
         .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
     {
         let why = format!(
-            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin updateTopic -a +message.type=MIXED`"
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
         );
         return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
     }
@@ -258,7 +258,7 @@ async fn store(
                 Refusal::new(
                     code::FORBIDDEN,
                     format!(
-                        "topic {topic} has no writable queue: see `mqadmin topicRoute -t {topic}`"
+                        "topic {topic} has no writable queue: see `mqadmin topic describe {topic}`"
                     ),
                 )
             })?;

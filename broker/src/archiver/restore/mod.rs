@@ -141,7 +141,7 @@ impl Archiver {
                 Some(note)
                     if note.settings.is_none() && self.log.tables().topics.contains(&topic) =>
                 {
-                    "was deleted, but this store still has it: see `mqadmin deleteTopic`"
+                    "was deleted, but this store still has it: see `mqadmin topic delete`"
                 }
                 Some(note) if note.settings.is_none() => "was deleted, and is not restored",
                 Some(note) if note.hours == 0 && !has_segments(note.gone_below) => {
@@ -330,13 +330,13 @@ impl Archiver {
         ));
         let absent = (plan.absent > 0).then(|| {
             format!(
-                "no object has {} more messages: run `mqadmin archiveVerify`",
+                "no object has {} more messages: run `mqadmin archive verify`",
                 plan.absent
             )
         });
         let expired = (status.expired_segments > 0).then(|| {
             format!(
-                "{} more segments had expired: see `mqadmin archiveRecover`",
+                "{} more segments had expired: see `mqadmin archive recover`",
                 status.expired_segments
             )
         });

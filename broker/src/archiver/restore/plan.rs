@@ -84,7 +84,7 @@ impl Archiver {
             .await?;
         if plan.segments.len() < objects {
             plan.warnings.push(format!(
-                "{} of its objects are left out as purged, repeated, abandoned or damaged: see `mqadmin archiveOrphans`",
+                "{} of its objects are left out as purged, repeated, abandoned or damaged: see `mqadmin archive orphans`",
                 objects - plan.segments.len()
             ));
         }
@@ -210,7 +210,7 @@ impl Archiver {
         if known == 0 {
             plan.hours = UNKNOWN_HOURS;
             plan.warnings.push(
-                "its time is unknown: set reserve.time with `mqadmin updateTopic`".to_owned(),
+                "its time is unknown: set reserve.time with `mqadmin topic alter`".to_owned(),
             );
         } else if let Some(oldest_ms) = oldest_ms.filter(|oldest_ms| *oldest_ms < expiring_ms) {
             plan.hours = self.hours_to_keep(oldest_ms);
@@ -261,7 +261,7 @@ impl Archiver {
             if differs {
                 return Err(Refusal::error(format!(
                     "this store and the archive have different messages in queue {id} of topic {name}. Nothing was changed. Save the \
-                     store's with `mqadmin consume --each json`, move the store away, and repeat this on an empty or newly restored one"
+                     store's with `mqadmin topic consume --each json`, move the store away, and repeat this on an empty or newly restored one"
                 )));
             }
         }

@@ -250,7 +250,7 @@ impl Filters {
             is_new && self.deployed.all_attached().len() >= MOST_ATTACHMENTS,
             || {
                 format!(
-                    "a broker keeps at most {MOST_ATTACHMENTS} attachments: detach some with `mqadmin filterDetach`"
+                    "a broker keeps at most {MOST_ATTACHMENTS} attachments: detach some with `mqadmin filter detach`"
                 )
             },
         )?;

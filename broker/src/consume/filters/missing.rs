@@ -83,7 +83,7 @@ impl MissingAttachments {
             };
             Some(format!(
                 "group {group} gets nothing of topic {topic} here, because this broker lacks the filter {filter} that {set} applies. \
-                 Run `mqadmin filterAttach {filter} -g {group} -t {topic}`, or `mqadmin filterDetach -g {group} -t {topic}`"
+                 Run `mqadmin filter attach {filter} -g {group} -t {topic}`, or `mqadmin filter detach -g {group} -t {topic}`"
             ))
         })
     }
@@ -93,7 +93,7 @@ impl MissingAttachments {
         self.hiding_sets.read().first().map(|set| {
             format!(
                 "a filtered group may get unfiltered messages here, because {set} applies filters that this broker lacks and may not see. \
-                 Repeat `mqadmin filterAttach`, and give this broker an admin account in accessKey and secretKey"
+                 Repeat `mqadmin filter attach`, and give this broker an admin account in accessKey and secretKey"
             )
         })
     }

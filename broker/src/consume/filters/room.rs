@@ -37,7 +37,7 @@ pub(super) fn displaced_by(
         };
         let oldest = largest.and_then(Vec::pop).ok_or_else(|| {
             Refusal::error(format!(
-                "a broker keeps at most {MAX_VERSIONS} versions of filters, with {} MiB together: delete some with `mqadmin filterDelete`",
+                "a broker keeps at most {MAX_VERSIONS} versions of filters, with {} MiB together: delete some with `mqadmin filter delete`",
                 MAX_BYTES >> 20
             ))
         })?;

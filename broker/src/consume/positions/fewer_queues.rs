@@ -38,7 +38,7 @@ impl Positions {
                 return Err(Refusal::error(format!(
                     "readQueueNums is {queues}, but messages that {group} has not consumed wait in queue {queue_id} of {topic} \
                      ({} of them): lower writeQueueNums first, and readQueueNums when they are consumed. \
-                     `mqadmin skipAccumulatedMessage` lets a group give them up",
+                     `mqadmin group seek GROUP --to end` lets a group give them up",
                     end - position
                 )));
             }

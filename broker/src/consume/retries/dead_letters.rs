@@ -226,7 +226,7 @@ impl Retries {
         let settings = self.groups.get(group);
         if settings.is_some_and(|settings| settings.retry_queue_nums <= 0) {
             return Err(Refusal::error(format!(
-                "group {group} has no retry queues, so the message would be lost: give it one with `mqadmin updateSubGroup --patch -q 1`"
+                "group {group} has no retry queues, so the message would be lost: give it one with `mqadmin group alter {group} --set retryQueueNums=1`"
             )));
         }
         Ok(())

@@ -88,7 +88,7 @@ async fn neither_a_restored_broker_nor_its_successor_changes_the_live_archive() 
     done(&restored, delete_topic("T")).await;
     refused(&restored, orphans_request(true), "restored from a backup").await;
     let restored = restored.restart().await;
-    until_trouble(&restored, "mqadmin archiveAdopt").await;
+    until_trouble(&restored, "mqadmin archive adopt").await;
 
     let successor = site.broker(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until_async("the copy", async || end(&successor) == end(&restored)).await;
@@ -157,7 +157,7 @@ async fn the_objects_alone_rebuild_a_lost_list() {
     refused(&broker, orphans_request(true), "belongs to another store").await;
     refused(&broker, adopt_request(), "no reserve.time").await;
     done(&broker, set_topic("T", MONTH)).await;
-    until_trouble(&broker, "mqadmin archiveAdopt").await;
+    until_trouble(&broker, "mqadmin archive adopt").await;
     assert_eq!(adopt(&broker).await.added, site.segments().len() as i64);
     send(&broker, 5..6).await;
     leave_log(&broker).await;

@@ -389,7 +389,7 @@ fn no_entry_is_said_to_open_an_internal_topic() {
 fn a_user_is_not_reported_as_deleted_with_an_account() {
     let acl = user_with(&["Custom Allow Sub Topic:*"], |_| {});
     let refusal = acl.control.delete_account("u").unwrap_err().to_string();
-    assert!(refusal.contains("deleteUser"), "{refusal}");
+    assert!(refusal.contains("user delete"), "{refusal}");
 }
 
 #[test]
