@@ -309,12 +309,7 @@ impl Flusher {
         let begun = Instant::now();
         for file in self.log.files_in(from, to) {
             file.map_for_reading(from, to);
-            let synced = match self.sync {
-                // With `SYNC_FLUSH` the pages ahead are on disk already.
-                true => file.file.sync_data(),
-                false => file.sync_range(from, to),
-            };
-            if let Err(error) = synced {
+            if let Err(error) = file.sync_range(from, to) {
                 add(&counters.flush_failures, 1);
                 return Err(self.gate.fail(&file.path, format!("sync failed: {error}")));
             }

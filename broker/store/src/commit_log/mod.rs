@@ -35,6 +35,8 @@ use crate::recent_records::RecentRecords;
 use crate::region::Published;
 use crate::signal::Signal;
 
+const AVERAGED_FLUSHES: i64 = 32;
+
 /// Result of reading the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
@@ -59,6 +61,7 @@ pub struct CommitLog {
     files: RwLock<Vec<Arc<LogFile>>>,
     published: AtomicI64,
     flushed: AtomicI64,
+    average_flush_bytes: AtomicI64,
     /// Bytes from this offset on are read from the mapping.
     hot_from: AtomicI64,
     /// Messages beyond this offset are not dispatched, even if they are published.
@@ -92,6 +95,7 @@ impl CommitLog {
             files: RwLock::new(files),
             published: AtomicI64::new(end),
             flushed: AtomicI64::new(end),
+            average_flush_bytes: AtomicI64::new(0),
             hot_from: AtomicI64::new(end),
             dispatch_cap: AtomicI64::new(i64::MAX),
             last_store_timestamp: AtomicI64::new(last_store_timestamp),
@@ -395,9 +399,20 @@ impl CommitLog {
 
     /// Records that everything below `end` is on disk.
     pub(crate) fn set_flushed(&self, end: i64) {
-        self.flushed.fetch_max(end, Ordering::AcqRel);
+        let bytes = end - self.flushed.fetch_max(end, Ordering::AcqRel);
+        // Only one flush runs at a time.
+        let average = self.average_flush_bytes();
+        self.average_flush_bytes.store(
+            average + (bytes - average) / AVERAGED_FLUSHES,
+            Ordering::Relaxed,
+        );
         self.assert_order();
         self.grown.notify();
+    }
+
+    /// A moving average of the last flushes.
+    pub(crate) fn average_flush_bytes(&self) -> i64 {
+        self.average_flush_bytes.load(Ordering::Relaxed)
     }
 
     /// Checks that min ≤ flushed ≤ published, and that the other limits do not exceed `published`. All values only

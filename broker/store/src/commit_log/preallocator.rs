@@ -12,6 +12,9 @@
 //! the current file has to wait for it. Only in the first file after a start, or if messages arrive too quickly, is it
 //! done just before they are appended.
 //!
+//! Synced zeros save a little time in each flush, but the disk has to write every byte twice. So while flushes are large, pages are
+//! prepared as for `ASYNC_FLUSH`.
+//!
 //! The thread for pages also releases old ones, see [`CommitLog::cool`].
 
 use std::io::ErrorKind;
@@ -27,7 +30,7 @@ use parking_lot::{Condvar, Mutex};
 use super::CommitLog;
 use super::file::LogFile;
 use super::folders;
-use crate::config::{FlushDiskType, StoreConfig};
+use crate::config::StoreConfig;
 use crate::counters::add;
 use crate::error::{Refusal, StoreError};
 use crate::gate::Gate;
@@ -42,6 +45,8 @@ const STEP: i64 = 1 << 20;
 const PIECE: i64 = io::ZEROS_LEN as i64;
 /// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced.
 const SYNCED_STEP: i64 = 4 << 20;
+/// From this average size of flushes on, synced zeros cost more time than they save.
+const LARGE_FLUSH: i64 = 32 << 10;
 /// A failed attempt to get a file or pages is repeated after this time.
 const RETRY: Duration = Duration::from_millis(200);
 /// If pages are needed again within this time, the load is high.
@@ -74,7 +79,6 @@ pub(crate) struct Preallocator {
     gate: Arc<Gate>,
     idle: i64,
     load: i64,
-    zero_first: bool,
     ready: AtomicI64,
     /// An append needs pages up to this offset.
     wanted: AtomicI64,
@@ -135,7 +139,6 @@ impl Preallocator {
         Self {
             idle: bytes(config.populate_idle_bytes),
             load: bytes(config.populate_load_bytes.max(config.populate_idle_bytes)),
-            zero_first: config.flush_disk_type == FlushDiskType::SyncFlush,
             log,
             gate,
             ready: AtomicI64::new(end),
@@ -424,6 +427,11 @@ impl Preallocator {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
+    /// Whether zeros go to the disk before messages do.
+    fn syncs_zeros(&self) -> bool {
+        self.log.is_sync_flush() && self.log.average_flush_bytes() < LARGE_FLUSH
+    }
+
     /// With `SYNC_FLUSH`, fills the next part of the spare with zeros, at the rate at which the current file is filled.
     /// Returns false if there is nothing to do.
     fn zero_spare(&self) -> Result<bool, Refusal> {
@@ -433,7 +441,7 @@ impl Preallocator {
             .spare
             .as_ref()
             .map(|spare| Arc::clone(&spare.file));
-        let Some(file) = spare.filter(|_| self.zero_first) else {
+        let Some(file) = spare.filter(|_| self.syncs_zeros()) else {
             return Ok(false);
         };
         let used = (self.log.max_offset().get() - (file.base - file.size)).max(0);
@@ -515,13 +523,12 @@ impl Preallocator {
         let Some((file, region)) = self.file_for(from) else {
             return Ok(false);
         };
-        let step = if self.zero_first { SYNCED_STEP } else { STEP };
+        let syncs_zeros = self.syncs_zeros();
+        let step = if syncs_zeros { SYNCED_STEP } else { STEP };
         let to = whole_pieces((from + step).min(target)).min(file.end());
-        if self.zero_first {
-            self.zero(&file, to)?;
-        }
         let range = file.within(from) as usize..file.within(to) as usize;
-        let how = if self.zero_first {
+        let how = if syncs_zeros {
+            self.zero(&file, to)?;
             Populate::Clean
         } else {
             // For a write, the kernel allocates memory in large pieces; for a page fault, page by page. On a virtual

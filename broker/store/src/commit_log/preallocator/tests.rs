@@ -5,6 +5,7 @@ use crate::append::message::AppendMessage;
 use crate::append::queue_offsets::QueueOffsets;
 use crate::append::{Appended, Appender, Notify};
 use crate::clock::StoreClock;
+use crate::config::FlushDiskType;
 use crate::io::{Disk, SimulatedDisk};
 
 const FILE: i64 = 16 * 1024;
@@ -83,4 +84,38 @@ fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
     log.read_cold(crate::PhysicalOffset(end), &mut mark, true)
         .unwrap();
     assert_eq!(mark, [0, 0, 3, 0xE8, 0xCB, 0xD4, 0x31, 0x94]);
+}
+
+#[test]
+fn zeros_are_synced_ahead_only_while_flushes_are_small() {
+    let mut config = StoreConfig::new("/s");
+    config.flush_disk_type = FlushDiskType::SyncFlush;
+    config.mapped_file_size_commit_log = 4 << 20;
+    config.populate_idle_bytes = 4096;
+    let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::new());
+    disk.create_folder(Path::new("/s/commitlog")).unwrap();
+    let log = Arc::new(CommitLog::new(
+        &config,
+        disk,
+        Vec::new(),
+        0,
+        0,
+        Arc::default(),
+    ));
+    let preallocator = Preallocator::new(Arc::clone(&log), Arc::default(), &config, Some(0));
+    preallocator.make_spare(0).unwrap();
+    let (file, _) = preallocator.file_for(0).unwrap();
+    let flush_often = |bytes: i64| {
+        for _ in 0..50 {
+            let end = log.max_offset().get() + bytes;
+            log.publish(end, 0);
+            log.set_flushed(end);
+        }
+        while preallocator.work_once(PIECE).unwrap() {}
+        assert!(preallocator.ready(log.max_offset().get() + PIECE).is_ok());
+    };
+    flush_often(2 * LARGE_FLUSH);
+    assert_eq!(file.zeroed_to(), 0);
+    flush_often(1024);
+    assert_eq!(file.zeroed_to(), file.end());
 }
