@@ -29,6 +29,7 @@ def measure(programs: Path, installed: Path, folder: Path, rounds: int) -> Figur
         for load, figure in zip(loads, pair, strict=True):
             figures[load, system].append(figure)
 
+    # One broker serves all rounds, so that its code stays compiled.
     with systems.kafka(installed, folder) as kafka:
         for warm_up in range(2):
             kafka.round(f"warm-up-{warm_up}", 1_500_000)

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::measure::{Meter, Report};
@@ -38,14 +38,14 @@ pub(crate) struct Nats {
 }
 
 impl Nats {
-    fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
         let stream =
             TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         let (inbox, mut output) = (
             format!("_INBOX.{}", stream.local_addr()?.port()),
-            BufWriter::new(stream.try_clone()?),
+            BufWriter::with_capacity(1 << 16, stream.try_clone()?),
         );
         write!(
             output,
@@ -73,10 +73,54 @@ impl Nats {
         Ok(self.output.write_all(b"\r\n")?)
     }
 
+    pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
+        Ok(self.output.flush()?)
+    }
+
+    /// Sends a message of 1 KiB that begins with `stamp`.
+    pub(crate) fn publish(&mut self, stream: &str, stamp: u64) -> anyhow::Result<()> {
+        let mut body = [b'x'; 1024];
+        body[..size_of::<u64>()].copy_from_slice(&stamp.to_be_bytes());
+        self.ask(stream, &body)
+    }
+
+    /// Waits for the answer to the oldest unconfirmed message.
+    pub(crate) fn read_confirmation(&mut self) -> anyhow::Result<()> {
+        self.read()?;
+        let answer = String::from_utf8_lossy(&self.payload);
+        ensure!(
+            answer.contains("\"seq\"") && !answer.contains("\"error\""),
+            "NATS has refused a message: {answer}"
+        );
+        Ok(())
+    }
+
+    /// Asks a consumer for up to `most` messages within `wait`.
+    pub(crate) fn request_messages(&mut self, most: i32, wait: Duration) -> anyhow::Result<()> {
+        let request =
+            json!({ "batch": most, "expires": wait.as_nanos() as u64, "no_wait": wait.is_zero() });
+        self.ask(&self.next.clone(), request.to_string().as_bytes())
+    }
+
+    /// Waits for the next requested message, and returns its stamp.
+    pub(crate) fn read_stamp(&mut self) -> anyhow::Result<u64> {
+        let is_message = self.read()?.is_some();
+        match self.payload.first_chunk() {
+            Some(stamp) if is_message => Ok(u64::from_be_bytes(*stamp)),
+            _ => bail!(
+                "NATS has ended the pull: {}",
+                String::from_utf8_lossy(&self.payload)
+            ),
+        }
+    }
+
     /// Reads the next message into `payload`. Returns its reply subject, which answers and status messages lack.
     fn read(&mut self) -> anyhow::Result<Option<String>> {
-        self.output.flush()?;
         loop {
+            // Only before a read that may wait, so that requests leave together.
+            if self.input.buffer().is_empty() {
+                self.flush()?;
+            }
             let mut line = String::new();
             ensure!(
                 self.input.read_line(&mut line)? > 0 && !line.starts_with("-ERR"),
@@ -97,7 +141,7 @@ impl Nats {
         }
     }
 
-    fn call(&mut self, subject: &str, request: &Value) -> anyhow::Result<Value> {
+    pub(crate) fn call(&mut self, subject: &str, request: &Value) -> anyhow::Result<Value> {
         self.ask(
             &format!("$JS.API.{subject}"),
             request.to_string().as_bytes(),
@@ -117,16 +161,8 @@ impl Nats {
         )?;
         for first in (0..count).step_by(256) {
             let some = first..count.min(first + 256);
-            some.clone()
-                .try_for_each(|_| nats.ask(stream, &[b'x'; 1024]))?;
-            for _ in some {
-                nats.read()?;
-                let answer = String::from_utf8_lossy(&nats.payload);
-                ensure!(
-                    answer.contains("\"seq\"") && !answer.contains("\"error\""),
-                    "NATS has refused a message: {answer}"
-                );
-            }
+            some.clone().try_for_each(|_| nats.publish(stream, 0))?;
+            some.clone().try_for_each(|_| nats.read_confirmation())?;
         }
         Ok(())
     }
@@ -142,7 +178,7 @@ impl Nats {
         Self::consumer(addr, stream, group, config)
     }
 
-    fn consumer(
+    pub(crate) fn consumer(
         addr: SocketAddr,
         stream: &str,
         group: &str,
@@ -161,9 +197,7 @@ impl Nats {
 
 impl Member for Nats {
     fn receive(&mut self, most: i32, wait: Duration, acknowledges: bool) -> anyhow::Result<u64> {
-        let request =
-            json!({ "batch": most, "expires": wait.as_nanos() as u64, "no_wait": wait.is_zero() });
-        self.ask(&self.next.clone(), request.to_string().as_bytes())?;
+        self.request_messages(most, wait)?;
         let mut replies = Vec::new();
         while replies.len() < most as usize
             && let Some(reply) = self.read()?
@@ -178,6 +212,6 @@ impl Member for Nats {
 
     /// JetStream does not answer these acknowledgements, and this does not wait until it has stored them.
     fn finish(&mut self) -> anyhow::Result<()> {
-        Ok(self.output.flush()?)
+        self.flush()
     }
 }

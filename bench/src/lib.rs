@@ -1,7 +1,7 @@
 //! Load for brokers, and a reference server to compare them with.
 //!
 //! To read the code, begin with `options`. Continue with `echo` (the reference server, which appends its input to a
-//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table), `pairs` (ratios of two loads),
+//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table), `pairs` and `production` (ratios of two loads),
 //! `filter` (filter server and broker together), `replication` (master and slave), `timers`, `receive`, `proxy` and `measure` (the results of a
 //! run). `frames` creates requests once and only changes their opaques, and `peer` is a socket of the single thread.
 //!
@@ -34,6 +34,8 @@ pub mod frames;
 mod grpc;
 #[doc(hidden)]
 pub mod jetstream;
+#[doc(hidden)]
+pub mod jetstream_set;
 #[cfg(test)]
 mod layers;
 #[doc(hidden)]
@@ -50,6 +52,8 @@ mod output;
 pub mod pairs;
 #[doc(hidden)]
 pub mod peer;
+#[doc(hidden)]
+pub mod production;
 #[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]

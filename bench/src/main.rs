@@ -42,6 +42,8 @@ fn run(options: Options) -> anyhow::Result<()> {
             let reports = minimq_bench::jetstream::run(&load)?.map(|report| report.to_json());
             return tell(format_args!("{}", serde_json::json!(reports)));
         }
+        Mode::Production(load) => return minimq_bench::production::run(&load),
+        Mode::JetstreamSet(load) => (minimq_bench::jetstream_set::run(&load)?, true),
         Mode::Consume(load) => (minimq_bench::consume::run(&load)?, load.json),
         Mode::Send(load) => (send::run(&load)?, load.common.json),
         Mode::Pull(load) => (pull::run(&load)?, load.common.json),

@@ -68,6 +68,68 @@ pub enum Mode {
     Catalog(CatalogOptions),
     /// Compares the sends, drains and receives of two builds of the broker, in many short rounds.
     Builds(BuildsOptions),
+    /// Measures the loads of production in turn with those that they are compared with, and prints the ratios.
+    Production(ProductionOptions),
+    /// Sends to a stream with a replica on each server of a NATS cluster.
+    JetstreamSet(JetstreamSetOptions),
+}
+
+/// Options of `production`.
+#[derive(Debug, Args)]
+pub struct ProductionOptions {
+    /// What to measure.
+    #[arg(required = true)]
+    pub(crate) parts: Vec<ProductionPart>,
+    /// The program mqbroker.
+    #[arg(long)]
+    pub(crate) broker: PathBuf,
+    /// The mqbroker whose start is compared.
+    #[arg(long, required_if_eq("parts", "start"))]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// Port of the master; it also needs the one above, and the second one below.
+    #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
+    pub(crate) port: u16,
+    /// How often each pair is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rounds: u32,
+    /// Length of each measured part.
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    /// Length of the log before the first start. Each round adds several more.
+    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(..=100_000))]
+    pub(crate) gigabytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ProductionPart {
+    /// Three members with and without syncs.
+    Syncs,
+    /// A lone broker beside append-echo.
+    Lone,
+    /// Sends with and without the scrub.
+    Scrub,
+    /// A start with a long log.
+    Start,
+}
+
+/// Options of `jetstream-set`. It prints JSON.
+#[derive(Debug, Args)]
+pub struct JetstreamSetOptions {
+    /// The servers. The name of each must be its port.
+    #[arg(required = true)]
+    pub(crate) servers: Vec<SocketAddr>,
+    /// Messages a second, which a consumer waits for. Without this option, 256 are always in flight.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) rate: Option<u32>,
+    /// Length of the measured part.
+    #[arg(long, default_value = "5", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    /// Load before it that is not counted.
+    #[arg(long, default_value = "1", value_parser = seconds)]
+    pub(crate) warmup: Duration,
 }
 
 /// Options of `builds`.
@@ -707,6 +769,8 @@ mod tests {
             "minimq-bench send --seconds abc",
             "minimq-bench e2e --rate 0",
             "minimq-bench append-echo",
+            "minimq-bench production --broker mqbroker",
+            "minimq-bench production lone start --broker mqbroker",
             "minimq-bench",
         ] {
             assert!(parsed(line).is_err(), "{line}");

@@ -31,18 +31,54 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Bytes that the copy of files reads at once.
 const PIECE: usize = 1 << 20;
 
-fn master(options: &ReplicationOptions, role: &str) -> anyhow::Result<Server> {
-    let folder = Folder(options.folder.join("master"));
-    let port = format!("listenPort={}", options.port);
-    let role = format!("brokerRole={role}");
-    Server::broker(&options.broker, folder, &[&port, &role])
+/// Starts the members of a set with configured roles.
+pub(crate) struct BrokerSet<'a> {
+    pub(crate) program: &'a Path,
+    pub(crate) folder: &'a Path,
+    /// The master's.
+    pub(crate) port: u16,
+    pub(crate) settings: &'a [&'a str],
 }
 
-fn slave(options: &ReplicationOptions, id: usize) -> anyhow::Result<Server> {
-    let folder = Folder(options.folder.join(format!("slave-{id}")));
-    let master = format!("haMasterAddress=127.0.0.1:{}", options.port + 1);
-    let settings = ["brokerRole=SLAVE", &format!("brokerId={id}"), &master];
-    Server::broker(&options.broker, folder, &settings)
+impl<'a> BrokerSet<'a> {
+    fn of(options: &'a ReplicationOptions) -> Self {
+        Self {
+            program: &options.broker,
+            folder: &options.folder,
+            port: options.port,
+            settings: &[],
+        }
+    }
+
+    fn member(&self, name: &str, own_settings: &[&str]) -> anyhow::Result<Server> {
+        let folder = Folder(self.folder.join(name));
+        Server::broker(
+            self.program,
+            folder,
+            &[self.settings, own_settings].concat(),
+        )
+    }
+
+    pub(crate) fn master(&self, role: &str) -> anyhow::Result<Server> {
+        let port = format!("listenPort={}", self.port);
+        self.member("master", &[&port, &format!("brokerRole={role}")])
+    }
+
+    /// Starts slaves, and waits until they lack nothing.
+    pub(crate) fn slaves_in_sync(
+        &self,
+        master: &Server,
+        count: usize,
+    ) -> anyhow::Result<Vec<Server>> {
+        let address = format!("haMasterAddress=127.0.0.1:{}", self.port + 1);
+        let slave = |id| {
+            let settings = ["brokerRole=SLAVE", &format!("brokerId={id}"), &address];
+            self.member(&format!("slave-{id}"), &settings)
+        };
+        let slaves = (1..=count).map(slave).collect::<anyhow::Result<_>>()?;
+        copied(master.addr, count)?;
+        Ok(slaves)
+    }
 }
 
 fn status(master: SocketAddr) -> anyhow::Result<HaRuntimeInfo> {
@@ -96,18 +132,18 @@ fn send_to(options: &ReplicationOptions, addr: SocketAddr, pid: u32) -> anyhow::
 
 /// Bytes a second of a new slave, and of a copy of the master's log.
 fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
-    let master = master(options, "ASYNC_MASTER")?;
+    let set = BrokerSet::of(options);
+    let master = set.master("ASYNC_MASTER")?;
     send::fill(
         &load(options, master.addr, " --batch 32")?,
         options.messages,
     )?;
     let begun = Instant::now();
-    let slave = slave(options, 1)?;
-    copied(master.addr, 1)?;
+    let slaves = set.slaves_in_sync(&master, 1)?;
     let (copying, end) = (begun.elapsed(), log_end(master.addr)?);
     // The slave's files stay, so that the copy needs new memory too. On a virtual machine, memory that was just freed is
     // several times faster.
-    rustix::fs::syncfs(File::open(slave.folder())?)?;
+    rustix::fs::syncfs(File::open(slaves[0].folder())?)?;
     let to = Folder(options.folder.join("copy"));
     to.create()?;
     let begun = Instant::now();
@@ -154,10 +190,9 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
     for _ in 0..options.rounds {
         let mut reports = Vec::new();
         for (_, role, slaves) in SETUPS {
-            let master = master(options, role)?;
-            let started = (1..=slaves).map(|id| slave(options, id));
-            let _slaves = started.collect::<anyhow::Result<Vec<_>>>()?;
-            copied(master.addr, slaves)?;
+            let set = BrokerSet::of(options);
+            let master = set.master(role)?;
+            let _slaves = set.slaves_in_sync(&master, slaves)?;
             reports.push(send_to(options, master.addr, master.pid())?);
         }
         for also in &options.also {

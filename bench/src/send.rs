@@ -226,9 +226,13 @@ pub struct Phases {
 impl Phases {
     /// Begins now.
     pub fn new(common: &Common) -> Self {
+        Self::of(common.warmup, common.seconds)
+    }
+
+    pub(crate) fn of(warmup: Duration, seconds: Duration) -> Self {
         Self {
-            warm: Instant::now() + common.warmup,
-            seconds: common.seconds,
+            warm: Instant::now() + warmup,
+            seconds,
             end: None,
         }
     }
@@ -342,13 +346,19 @@ impl Schedule {
     }
 
     /// How long to sleep before the next request. Not at all if it is near: timers of a virtual machine are up to some
-    /// tenths of a millisecond late, which is not the server's latency.
+    /// tenths of a millisecond late, which is not the server's latency. But at a rate at which the next request is
+    /// always near, staying awake would take a whole core from the server.
     pub fn left(&self, now: Instant) -> Duration {
+        let awake = if self.every > NEAR {
+            NEAR
+        } else {
+            Duration::ZERO
+        };
         match self.late.is_empty() {
             true => self
                 .next_time()
                 .saturating_duration_since(now)
-                .saturating_sub(NEAR),
+                .saturating_sub(awake),
             // An answer makes room.
             false => Duration::from_millis(100),
         }
@@ -411,5 +421,12 @@ mod tests {
         assert_eq!(due, [ms(0), ms(1), ms(2), ms(3)]);
         assert_eq!(schedule.left(later), Duration::from_micros(500) - NEAR);
         assert_eq!(schedule.left(ms(4) - NEAR / 2), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_fast_schedule_sleeps_between_its_requests() {
+        let mut schedule = Schedule::new(20_000);
+        let begin = schedule.due(schedule.begin).unwrap();
+        assert_eq!(schedule.left(begin), Duration::from_micros(50));
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Parser;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::measure::{Memory, Report};
 use crate::options::{Mode, Options, SuiteOptions};
@@ -171,11 +172,28 @@ impl Server {
         Self::start(command, folder)
     }
 
+    /// Ends it with a signal, and starts `program` on the same store.
+    pub(crate) fn restart_broker(
+        &mut self,
+        signal: Signal,
+        program: &Path,
+        settings: &[&str],
+    ) -> anyhow::Result<()> {
+        kill_process(Pid::from_child(&self.process), signal)?;
+        self.process.wait()?;
+        *self = Self::broker(
+            program,
+            Folder(std::mem::take(&mut self.folder.0)),
+            settings,
+        )?;
+        Ok(())
+    }
+
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    fn yardstick(folder: &Path, sync: bool) -> anyhow::Result<Self> {
+    pub(crate) fn yardstick(folder: &Path, sync: bool) -> anyhow::Result<Self> {
         let folder = Folder(folder.join("append-echo"));
         folder.create()?;
         let mut command = Command::new(std::env::current_exe()?);
