@@ -557,8 +557,13 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     for version in 1..=3 {
         assert_eq!(deploy(padded(8 << 20)).unwrap().version, version);
     }
-    scene.lab.ok("filterAttach big@1 -g G -t T --param by=2");
-    scene.lab.ok("filterAttach big@2 -g H -t T --param by=2");
+    for (version, group) in [(1, "G"), (2, "H")] {
+        // A module of this size may take long enough for lines of progress.
+        let run = scene.lab.line(&format!(
+            "filterAttach big@{version} -g {group} -t T --param by=2"
+        ));
+        assert_eq!(run.status, 0, "{run:?}");
+    }
     assert!(
         deploy(padded(8 << 20))
             .unwrap_err()

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use minimq_protocol::body::ArchiveAdoption;
-use minimq_protocol::message::split_records;
+use minimq_protocol::message::{SEAL_LEN, split_records};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::backup::{Restoring, catalogue};
 
@@ -68,6 +68,9 @@ fn lose_journal(config: &Path) {
             // It becomes a message of another topic, without the origin that precedes the length of its body.
             bytes[place(record.topic().as_bytes())] = b'X';
             bytes[place(record.body()) - 12..][..8].fill(0);
+            // Its seal would tell of that.
+            let end = record.physical_offset() as usize % bytes.len() + record.size();
+            bytes[end - SEAL_LEN..end].copy_from_slice(b"a-property\x01not-seals");
         }
         std::fs::write(path, bytes).unwrap();
     }
