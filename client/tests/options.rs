@@ -120,6 +120,27 @@ async fn requests_time_out_after_the_configured_time() {
     assert!(awaited <= time, "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_that_the_deadline_cuts_short_hides_no_earlier_cause() {
+    let fake = Fake::start("broker-a").await;
+    fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Wait);
+    let lookup_time = Duration::from_secs(2);
+    let client = fake
+        .client_of(fake.client_builder().request_timeout(lookup_time))
+        .await;
+    let producer = client.producer("P").timeout(lookup_time * 3 / 2);
+    let producer = producer.build().await.unwrap();
+    let error = producer.send(Message::new(TOPIC, "x")).await.unwrap_err();
+    let Error::SendFailed { source, .. } = &error else {
+        panic!("{error}");
+    };
+    let is_first_lookup = matches!(
+        **source,
+        Error::NameServers { source: CallError::Timeout { timeout, .. }, .. } if timeout > lookup_time / 2
+    );
+    assert!(is_first_lookup, "{error}");
+}
+
 /// A private certificate authority. All keys and certificates are PEM files in a folder.
 struct Authority {
     folder: tempfile::TempDir,

@@ -218,12 +218,17 @@ impl Shared {
         mut attempts: Attempts,
         mut result: Result<SendReceipt>,
     ) -> Result<SendReceipt> {
-        let mut uncertain = None;
+        let (mut uncertain, mut failed_lookup) = (None, None);
         loop {
             let error = match result {
                 Ok(receipt) => return Ok(receipt),
+                // The deadline cuts the last lookup short, which says less than the failure of the one before.
+                Err(error @ Error::NameServers { .. }) if attempts.left().is_zero() => {
+                    failed_lookup.take().unwrap_or(error)
+                }
                 Err(error) => error,
             };
+            failed_lookup = matches!(error, Error::NameServers { .. }).then(|| error.clone());
             if error.refusal_kind() == Some(RefusalKind::StaleRoute) {
                 self.outdate_queues(&outgoing.topic);
             }
