@@ -65,10 +65,6 @@ impl Replication {
     /// Returns what an operator has to know if damage remains.
     async fn repair(&self) -> Result<Option<String>, StoreError> {
         let damage = self.store.log_store().damage();
-        // A master may have got its first slave.
-        if self.store.log_store().epochs().is_some() {
-            damage.let_readers_wait();
-        }
         // Retention has deleted that part.
         damage.remove(&(0..self.store.log().min_offset().get()));
         if damage.has_reports() {

@@ -283,10 +283,14 @@ impl Reader {
         let mut right = stored.clone();
         let mut wanted = Ok(QueueEntry::FILLER);
         for ((number, entry), found) in offsets.clone().zip(&mut right).zip(found) {
-            let kept = self.is_known_absent(queue, number, entry).then_some(*entry);
+            // A copy may have repaired its record since the search.
+            let is_kept = || {
+                self.is_known_absent(queue, number, entry)
+                    || self.anchor(queue, number, entry).is_some()
+            };
             // Filler would hide a record that a copy brings back.
             let known = found
-                .or(kept)
+                .or_else(|| is_kept().then_some(*entry))
                 .or(awaited.is_none().then_some(QueueEntry::FILLER));
             *entry = known.unwrap_or(*entry);
             if number == offset {
