@@ -474,9 +474,12 @@ fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
     // The system reports a failed write only once, to the first sync. Here this is the sync of the thread that prepares
     // files.
     raw.fail(Operation::Sync, "00000000000005242880", EIO);
-    let body = vec![7; 900 << 10];
-    for _ in 0..5 {
-        let _ = append_one(&log, message("T", 0, &body, ""));
+    // That thread syncs only while flushes are small.
+    let body = vec![7; 16 << 10];
+    for _ in 0..280 {
+        if let Ok(stored) = append_one(&log, message("T", 0, &body, "")) {
+            wait_flushed(&log, stored.end());
+        }
     }
     WAIT.until("the store is shut", || log.gate().failure().is_some());
     let Err(AppendError::Refused(refusal)) = append_one(&log, message("T", 0, b"more", "")) else {
