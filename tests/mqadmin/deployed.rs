@@ -864,12 +864,13 @@ fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
 
 #[test]
 fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
-    let scene = Scene::start(Cluster::builder());
+    // Records have the broker's IP address, and the name server has this name.
+    let scene = Scene::start(Cluster::builder().set("brokerIP1", "localhost"));
     let lab = &scene.lab;
     scene.send(A, [1]);
     scene.deploy("f", DIVISIBLE);
     lab.ok("filterAttach f -g G -t T --param by=2 --on-error drop");
-    scene.send(A, [3, -1, 2]);
+    let ids = scene.send(A, [3, -1, 2]);
     let consumer = scene
         .client
         .push_consumer("G")
@@ -913,6 +914,11 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     scene.runtime.block_on(consumer.shutdown());
     WAIT.until("the member has left", || track(1)["state"] == "NOT_ONLINE");
     check(1, "NOT_ONLINE", "f@1 drops the message");
+    let found = lab.ok(&format!("topic search T --id {}", ids[0]));
+    assert!(
+        found.contains("group G: NOT_ONLINE; the group's filter f@1 drops the message"),
+        "{found}"
+    );
     lab.ok("filterAttach -g G -t T --where SequenceId>2");
     check(1, "NOT_ONLINE", "where SequenceId>2 keeps the message");
     check(3, "NOT_ONLINE", "where SequenceId>2 drops the message");

@@ -207,14 +207,8 @@ impl Admin {
         }
         let record = message.record();
         let stats = self.consume_stats(group, Some(record.topic())).await?;
-        let info = self.cluster_info().await?;
-        let store = record.store_host().to_string();
-        // The address that stored the message identifies the queue.
-        let here = |broker: &str| {
-            info.broker_addr_table
-                .get(broker)
-                .is_some_and(|data| data.broker_addrs.values().any(|addr| *addr == store))
-        };
+        let set = self.set_of(message).await?;
+        let here = |broker: &str| set.as_ref().is_some_and(|set| set.broker_name == broker);
         let found: BTreeMap<_, _> = stats.offset_table;
         let entry = found.iter().find(|(queue, _)| {
             queue.topic == record.topic()

@@ -1,10 +1,13 @@
 //! What a group's attached filter says of one message. Brokers keep no verdicts, so the filter runs again.
 
+use std::net::SocketAddr;
+
 use minimq_protocol::body::{BrokerData, FilterAttachment};
 use minimq_protocol::code::response;
 use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
 use minimq_protocol::name::RETRY_PREFIX;
 use minimq_protocol::properties::name::RETRY_TOPIC;
+use tokio::net::lookup_host;
 
 use super::Admin;
 use super::deployed::about_attachment;
@@ -45,14 +48,11 @@ impl Admin {
             .get(RETRY_TOPIC)
             .filter(|_| record.topic().starts_with(RETRY_PREFIX))
             .unwrap_or(record.topic());
-        let sets = self.cluster_info().await?.broker_addr_table;
-        let store = record.store_host().to_string();
-        let has_message = |set: &&BrokerData| {
-            set.broker_name == message.queue().broker_name
-                || set.broker_addrs.values().any(|addr| *addr == store)
-        };
-        let set = sets.values().find(has_message);
-        let Some(addr) = set.and_then(|set| set.broker_addrs.values().next()) else {
+        let set = self.set_of(message).await?;
+        let Some(addr) = set
+            .as_ref()
+            .and_then(|set| set.broker_addrs.values().next())
+        else {
             return Ok(None);
         };
         let Some(attached) = self.attached_filter(addr, group, topic).await? else {
@@ -61,6 +61,21 @@ impl Admin {
         self.try_filter(addr, &attached.attachment, message)
             .await
             .map(Some)
+    }
+
+    /// The broker set that has a message. A record names its broker by IP address, whereas a broker may register a host name.
+    pub(super) async fn set_of(&self, message: &Delivery) -> Result<Option<BrokerData>> {
+        let mut sets = self.cluster_info().await?.broker_addr_table;
+        if let Some(named) = sets.remove(&message.queue().broker_name) {
+            return Ok(Some(named));
+        }
+        let (store_host, is_only_set) = (message.record().store_host(), sets.len() == 1);
+        for set in sets.into_values() {
+            if is_only_set || has_member_at(&set, store_host).await {
+                return Ok(Some(set));
+            }
+        }
+        Ok(None)
     }
 
     async fn try_filter(
@@ -97,4 +112,16 @@ impl Admin {
             explanation,
         })
     }
+}
+
+async fn has_member_at(set: &BrokerData, wanted: SocketAddr) -> bool {
+    for member in set.broker_addrs.values() {
+        if lookup_host(member)
+            .await
+            .is_ok_and(|mut found| found.any(|addr| addr == wanted))
+        {
+            return true;
+        }
+    }
+    false
 }

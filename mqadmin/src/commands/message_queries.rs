@@ -243,6 +243,24 @@ fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery)
     Ok(describe(report, message, shown))
 }
 
+/// A line for each group of a message's topic: whether it has consumed the message, and what its filter says.
+pub(super) async fn track_lines(cx: &Context, message: &Delivery) -> Vec<String> {
+    let tracks = match cx.admin.message_tracks(message).await {
+        Ok(tracks) => tracks,
+        Err(error) => return vec![format!("  what became of it is not known: {error}")],
+    };
+    cx.all(&tracks, async |track| {
+        let state = state_name(track.state, failed(cx, message, track).await);
+        let reason = track.error.as_ref().map(|reason| format!("; {reason}"));
+        format!(
+            "  group {}: {state}{}",
+            track.group,
+            reason.unwrap_or_default()
+        )
+    })
+    .await
+}
+
 /// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
 async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
     if let Some(path) = &display.body_file {

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::find::{FindMessagesArgs, find};
+use crate::commands::message_queries::track_lines;
 use crate::commands::shape::{Charset, record_json};
 use crate::context::Context;
 use crate::queries::messages::BROKERS_MOST;
@@ -86,12 +87,15 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
             .map(|(set, message)| record_json(message.record(), set, message.body())),
     );
     let json = json!({ "messages": messages, "searched": searched, "left": 0, "stopped": has_more.then_some("max"), "resume": null });
+    let mut lines = Vec::new();
+    for (set, message) in &found {
+        lines.push(Charset::Utf8.line_at(set, message, true));
+        if args.id.is_some() {
+            lines.extend(track_lines(cx, message).await);
+        }
+    }
     Ok(Report::new(json)
-        .lines(
-            found
-                .iter()
-                .map(|(set, message)| Charset::Utf8.line_at(set, message, true)),
-        )
+        .lines(lines)
         .line(format!("{} found", found.len()))
         .lines(has_more.then(|| "There may be more: --end shows older ones.".to_owned()))
         .with_warnings(selection.take_warning())
