@@ -160,6 +160,17 @@ impl Catalog {
         {
             tracing::warn!("{reason}");
         }
+        // At the level of the warning that it withdraws. A node joins by itself.
+        if verdict.standing == Standing::Member
+            && earlier
+                .as_ref()
+                .is_some_and(|earlier| earlier.standing == Standing::Outside)
+        {
+            tracing::warn!(
+                "{} follows the cluster's catalog now: no join is needed",
+                self.identity.name
+            );
+        }
         match verdict.standing {
             Standing::NoCatalog => catch_up.withdraw_announcement(),
             Standing::Lost if self.wait_limit().is_some() => self.stop_waiting(work.term),

@@ -277,6 +277,11 @@ async fn elected(
 /// The slave of a broker with the most of what was acknowledged: a log that ends later may end with what its master lost.
 async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
     let places = cx.places(None).await?;
+    if places.iter().all(|place| place.broker != broker) {
+        return Err(Failure::NotFound(format!(
+            "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
+        )));
+    }
     let slaves: Vec<Place> = places
         .into_iter()
         .filter(|place| place.broker == broker && place.id != 0)
