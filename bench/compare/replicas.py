@@ -8,6 +8,7 @@ import argparse
 import json
 import os
 import re
+import subprocess
 import sys
 import tempfile
 import time
@@ -100,7 +101,8 @@ class Bench:
                 admin = key.with_suffix(".admin.yml")
                 access = ["-n", ";".join(peers), "--credentials", admin, "--tls-ca", key.with_suffix(".ca.pem")]
                 status = [self.programs / "mqadmin", "getSyncStateSet", "-b", "broker-a", *access]
-                run(self.programs / "mqadmin", "cluster", "wait", *access)
+                create_topic = [self.programs / "mqadmin", "topic", "create", "Bench", *access]
+                wait_until("topic", lambda: subprocess.run([str(word) for word in create_topic], capture_output=True).returncode == 0)
                 wait_until("whole set", lambda: len(re.findall(r"(?m)^InSyncReplica", run(*status))) == REPLICAS)
                 master = re.findall(r"MasterAddr\s+(\S+)", run(*status))[0]
                 account = re.findall(r'Key: "?(\w+)', admin.read_text())

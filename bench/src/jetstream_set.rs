@@ -70,8 +70,11 @@ fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
         }
     };
     let leader = &stream["cluster"]["leader"];
-    let is_leader = |server: &&SocketAddr| *leader == server.port().to_string();
-    let found = servers.iter().find(is_leader).copied();
+    let port = leader.as_str().and_then(|name| name.parse().ok());
+    let found = servers
+        .iter()
+        .copied()
+        .find(|server| Some(server.port()) == port);
     found.with_context(|| format!("the leader is {leader}: name each server after its port"))
 }
 
