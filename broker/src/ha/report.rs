@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use crate::base::ReportExtras;
 use crate::base::{PeerError, Target, boot_time, name_servers_of};
 
+use super::Replication;
 use super::master::Places;
 use super::role::{Agreed, Event, Phase};
-use super::Replication;
 
 /// How long a name server may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
