@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::core::{Core, body_of};
 use crate::error::{Error, Result};
 use crate::route::{Route, any_address};
+use crate::route_table::FailedFetch;
 
 /// Shortest time between two refreshes of a route after errors of a consumer.
 const DOUBT_GAP: Duration = Duration::from_millis(700);
@@ -67,8 +68,8 @@ impl Core {
         let found = tokio::time::timeout_at(deadline, Box::pin(lookup)).await;
         found.unwrap_or_else(|_| {
             // A lookup that is cut short says less than the failure of the one before.
-            if let Some((_, error)) = self.routes.unanswered.get(topic).as_deref() {
-                return Err(error.clone());
+            if let Some(failed) = self.routes.unanswered.get(topic) {
+                return Err(failed.error.clone());
             }
             let tried = self.name_servers.list().join(";");
             let source = CallError::Timeout {
@@ -113,14 +114,17 @@ impl Core {
         {
             return Ok(known.route.clone());
         }
-        if let Some((ended, error)) = self.routes.unanswered.get(topic).as_deref()
+        if let Some(FailedFetch { ended, error }) = self.routes.unanswered.get(topic).as_deref()
             && *ended >= begun
         {
             return Err(error.clone());
         }
         let fetched = self.fetch_route(topic).await;
         if let Err(error @ Error::NameServers { .. }) = &fetched {
-            let failure = (Instant::now(), error.clone());
+            let failure = FailedFetch {
+                ended: Instant::now(),
+                error: error.clone(),
+            };
             self.routes.unanswered.insert(topic.into(), failure);
         } else {
             self.routes.unanswered.remove(topic);

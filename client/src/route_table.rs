@@ -22,8 +22,8 @@ pub(crate) struct RouteTable {
     /// Locked while a topic's route is fetched. Other tasks that need the route wait and use the result, which may be
     /// that no name server answered.
     pub(crate) fetching: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
-    /// By topic, if no name server answered its last fetch: when that ended, and its error.
-    pub(crate) unanswered: DashMap<Arc<str>, (Instant, Error)>,
+    /// By topic, if no name server answered its last fetch.
+    pub(crate) unanswered: DashMap<Arc<str>, FailedFetch>,
     /// By topic: the brokers whose masters its route has lost, and when.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
@@ -41,6 +41,13 @@ pub(crate) struct Known {
     /// Whether it was made from the template topic, because the brokers have not created the topic yet.
     pub(crate) provisional: bool,
     pub(crate) fetched: Instant,
+}
+
+/// A fetch of a route that no name server answered.
+#[derive(Debug)]
+pub(crate) struct FailedFetch {
+    pub(crate) ended: Instant,
+    pub(crate) error: Error,
 }
 
 impl RouteTable {

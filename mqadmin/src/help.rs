@@ -14,12 +14,21 @@ mod reference;
 
 const VERBS_PER_LINE: usize = 9;
 
-/// A verb, and guesses that come close to it. They may mean something else, so the verb is only suggested. A verb with its noun is
-/// suggested whatever noun was typed.
-const RELATED: &[(&str, &[&str])] = &[
-    ("list", &["describe", "show", "get", "info", "count"]),
+enum Suggestion {
+    /// Suggested if the noun that was typed has this verb.
+    Verb(&'static str),
+    /// Suggested whatever noun was typed.
+    Command(&'static str),
+}
+
+/// A suggestion, and guesses that come close to it. They may mean something else, so they are not run.
+const RELATED: &[(Suggestion, &[&str])] = &[
     (
-        "describe",
+        Suggestion::Verb("list"),
+        &["describe", "show", "get", "info", "count"],
+    ),
+    (
+        Suggestion::Verb("describe"),
         &[
             "offsets",
             "members",
@@ -31,50 +40,71 @@ const RELATED: &[(&str, &[&str])] = &[
             "size",
         ],
     ),
-    ("set", &["create", "add"]),
+    (Suggestion::Verb("set"), &["create", "add"]),
     (
-        "alter",
+        Suggestion::Verb("alter"),
         &[
             "config", "change", "modify", "passwd", "password", "disable", "enable",
         ],
     ),
-    ("delete", &["drop", "destroy"]),
-    ("unset", &["delete", "rm", "remove"]),
+    (Suggestion::Verb("delete"), &["drop", "destroy"]),
+    (Suggestion::Verb("unset"), &["delete", "rm", "remove"]),
     (
-        "discard",
+        Suggestion::Verb("discard"),
         &["delete", "rm", "remove", "drop", "purge", "clear"],
     ),
-    ("purge", &["clear", "truncate", "empty"]),
-    ("resize", &["scale", "grow", "shrink", "add-partitions"]),
-    ("consume", &["peek", "cat", "print", "messages"]),
-    ("show", &["peek", "read", "view", "consume", "search"]),
-    ("seek", &["replay", "rewind", "skip"]),
-    ("pause", &["stop", "disable"]),
-    ("resume", &["start", "enable"]),
-    ("grant", &["deny", "acl", "permit"]),
-    ("health", &["doctor"]),
-    ("topic search --id", &["why", "explain"]),
-    ("quota set", &["limit", "throttle"]),
-    ("broker elect", &["move-master", "switch-master"]),
+    (Suggestion::Verb("purge"), &["clear", "truncate", "empty"]),
+    (
+        Suggestion::Verb("resize"),
+        &["scale", "grow", "shrink", "add-partitions"],
+    ),
+    (
+        Suggestion::Verb("consume"),
+        &["peek", "cat", "print", "messages"],
+    ),
+    (
+        Suggestion::Verb("show"),
+        &["peek", "read", "view", "consume", "search"],
+    ),
+    (Suggestion::Verb("seek"), &["replay", "rewind", "skip"]),
+    (Suggestion::Verb("pause"), &["stop", "disable"]),
+    (Suggestion::Verb("resume"), &["start", "enable"]),
+    (Suggestion::Verb("grant"), &["deny", "acl", "permit"]),
+    (Suggestion::Verb("health"), &["doctor"]),
+    (
+        Suggestion::Command("topic search --id"),
+        &["why", "explain"],
+    ),
+    (Suggestion::Command("quota set"), &["limit", "throttle"]),
+    (
+        Suggestion::Command("broker elect"),
+        &["move-master", "switch-master"],
+    ),
 ];
 
-/// A noun, options that its verbs are often thought to have, and what to type instead.
-const OPTION_TIPS: &[(&str, &[&str], &str)] = &[
-    (
-        "topic",
-        &["--retention", "--ttl", "--max-age"],
-        "retention is a setting, as in `mqadmin topic alter Orders --set reserve.time=30d`",
-    ),
-    (
-        "cluster",
-        &["--retention"],
-        "retention is a setting in hours, as in `mqadmin cluster alter --set fileReservedTime=168`",
-    ),
-    (
-        "quota",
-        &["--user", "--topic", "--group"],
-        "the kind and the name follow the verb, as in `mqadmin quota set user shop send.rate=1000`",
-    ),
+/// Options that the verbs of a noun are often thought to have, and what to type instead.
+struct OptionTip {
+    noun: &'static str,
+    guesses: &'static [&'static str],
+    instead: &'static str,
+}
+
+const OPTION_TIPS: &[OptionTip] = &[
+    OptionTip {
+        noun: "topic",
+        guesses: &["--retention", "--ttl", "--max-age"],
+        instead: "retention is a setting, as in `mqadmin topic alter Orders --set reserve.time=30d`",
+    },
+    OptionTip {
+        noun: "cluster",
+        guesses: &["--retention"],
+        instead: "retention is a setting in hours, as in `mqadmin cluster alter --set fileReservedTime=168`",
+    },
+    OptionTip {
+        noun: "quota",
+        guesses: &["--user", "--topic", "--group"],
+        instead: "the kind and the name follow the verb, as in `mqadmin quota set user shop send.rate=1000`",
+    },
 ];
 
 /// Fits a terminal of 80 columns and 24 lines.
@@ -174,12 +204,12 @@ pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
     if let Failure::Syntax(error) = &mut failure
         && error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidArg)
-        && let Some((.., tip)) = OPTION_TIPS.iter().find(|(noun, guesses, _)| {
-            command.split(' ').next() == Some(*noun) && guesses.contains(&typed.as_str())
+        && let Some(tip) = OPTION_TIPS.iter().find(|tip| {
+            command.split(' ').next() == Some(tip.noun) && tip.guesses.contains(&typed.as_str())
         })
     {
         error.remove(ContextKind::SuggestedArg);
-        let tips = ContextValue::StyledStrs(vec![(*tip).into()]);
+        let tips = ContextValue::StyledStrs(vec![tip.instead.into()]);
         error.insert(ContextKind::Suggested, tips);
     }
     failure
@@ -200,9 +230,11 @@ fn near_verb(noun: &Noun, word: &str) -> Option<String> {
     let related = RELATED
         .iter()
         .filter(|(_, guesses)| guesses.contains(&word))
-        .find_map(|(verb, _)| match own().find(|own| own == verb) {
-            Some(own) => Some(format!("{} {own}", noun.name)),
-            None => verb.contains(' ').then(|| (*verb).to_owned()),
+        .find_map(|(suggestion, _)| match *suggestion {
+            Suggestion::Verb(verb) => own()
+                .any(|own| own == verb)
+                .then(|| format!("{} {verb}", noun.name)),
+            Suggestion::Command(command) => Some(command.to_owned()),
         });
     let synonyms = SYNONYMS.iter().copied().flatten().copied();
     let known = own().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));

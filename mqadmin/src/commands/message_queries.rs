@@ -1,5 +1,6 @@
 //! Single messages: finds them by id, key or offset, and shows who has consumed them.
 
+use std::fmt;
 use std::str::FromStr;
 
 use clap::ArgAction::Set;
@@ -253,10 +254,19 @@ pub(super) struct Track {
     pub(super) error: Option<String>,
 }
 
-/// A track for each group of a message's topic, or a line that says why they are not known.
-pub(super) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, String> {
+/// The groups of a message's topic could not be listed.
+pub(super) struct UnknownTracks(minimq_client::Error);
+
+impl fmt::Display for UnknownTracks {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "what became of it is not known: {}", self.0)
+    }
+}
+
+/// A track for each group of a message's topic.
+pub(super) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, UnknownTracks> {
     let tracks = cx.admin.message_tracks(message).await;
-    let tracks = tracks.map_err(|error| format!("what became of it is not known: {error}"))?;
+    let tracks = tracks.map_err(UnknownTracks)?;
     let with_states = cx.all(&tracks, async |track| Track {
         group: track.group.clone(),
         state: state_name(track.state, failed(cx, message, track).await),
@@ -300,7 +310,7 @@ async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery])
                     )
                 }));
             }
-            Err(unknown) => report = report.partly(unknown),
+            Err(unknown) => report = report.partly(unknown.to_string()),
         }
         json.push(value);
     }
