@@ -49,6 +49,7 @@ pub(crate) mod retention;
 mod servers;
 pub(crate) mod service;
 mod shapes;
+mod snapshot_scenes;
 mod snapshots;
 pub(crate) mod support;
 mod terminal;
