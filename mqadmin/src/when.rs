@@ -61,9 +61,14 @@ pub(crate) fn zone() -> TimeZone {
 
 /// Milliseconds since 1970 of a time given as an option.
 pub(crate) fn moment(text: &str) -> Result<i64, String> {
+    moment_or_hint(text, "now, beginning")
+}
+
+/// `words`: how the option's help names the two ends of time.
+fn moment_or_hint(text: &str, words: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     read(text, &now).ok_or_else(|| {
-        format!("\"{text}\" is not a time: use now, beginning, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
+        format!("\"{text}\" is not a time: use {words}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
     })
 }
 
@@ -126,7 +131,7 @@ pub(crate) fn reset_target(text: &str) -> Result<i64, String> {
     if is_now(text) {
         return Ok(LATEST);
     }
-    moment(text)
+    moment_or_hint(text, "start, end")
 }
 
 fn is_now(text: &str) -> bool {
@@ -244,6 +249,9 @@ mod tests {
         assert_eq!(reset_target("now"), Ok(-1));
         assert_eq!(reset_target("end"), Ok(-1));
         assert_eq!(reset_target("beginning"), Ok(0));
+        assert_eq!(reset_target("start"), Ok(0));
+        let hint = reset_target("banana").unwrap_err();
+        assert!(hint.contains("use start, end, "), "{hint}");
         assert_eq!(reset_target("1700000000000"), Ok(1_700_000_000_000));
     }
 }

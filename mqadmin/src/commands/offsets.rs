@@ -53,7 +53,7 @@ struct ResetOffsetByTimeArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// now, beginning, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    /// start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(short = 's', long, value_parser = Moment::reset_target)]
     timestamp: Moment,
     /// Offsets may move forward too

@@ -187,7 +187,7 @@ const ACTIONS: &[Action] = &[
             field(
                 "time",
                 "Continue with messages stored since",
-                "beginning, yesterday, -2h, 2026-12-23 13:00, or now",
+                "start, yesterday, -2h, 2026-12-23 13:00, or end",
                 Argument::Value("to"),
             ),
         ],
