@@ -158,9 +158,9 @@ impl Failure {
             Self::Client(error) => advice(error),
             Self::Catalog(refusal) => match refusal.reason {
                 Reason::Denied => remedy(Cause::AccountDenied),
-                Reason::Unsupported => Some(
-                    "docs/operate/scale.md has the keys of a lone name server; `minimq` takes --catalog",
-                ),
+                Reason::Unsupported => {
+                    Some("docs/operate/scale.md has the keys of a lone name server")
+                }
                 _ => None,
             },
             Self::UnknownCluster { .. } => Some("`mqadmin cluster list` shows the clusters"),

@@ -289,7 +289,7 @@ impl CatalogClient {
         };
         if refusal.reason == Reason::Unsupported {
             refusal.remark = format!(
-                "the name server {address} keeps no catalog: it needs mini-MQ 0.1.4 or later, and enableControllerInNamesrv=true"
+                "the name server {address} keeps no catalog: start `minimq` with --catalog, or `mqnamesrv` (0.1.4 or later) with enableControllerInNamesrv=true"
             );
         }
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {

@@ -143,6 +143,9 @@ async fn nothing_about_a_catalog_is_written_while_a_member_is_old_or_away() {
         .unwrap_err();
     assert!(
         refusal.reason == Reason::Unsupported
+            && refusal
+                .remark
+                .contains("catalog: start `minimq` with --catalog")
             && refusal.remark.contains("enableControllerInNamesrv")
     );
 }
