@@ -143,6 +143,15 @@ async fn messages_are_found_by_time_key_and_id_and_a_link_shows_older_ones() {
         .await;
     assert_eq!(wrong.status, 400, "{wrong:?}");
     assert!(wrong.body.contains("is not a time"), "{wrong:?}");
+    for (request, status, named) in [
+        ("GET /messages?topic=Orders&queue=x", 400, "a whole number"),
+        ("GET /tail?topic=Orders&queue=x", 400, "a whole number"),
+        ("GET /group?name=nobody", 404, "nobody"),
+    ] {
+        let wrong = console.ask(request, &[], "").await;
+        assert_eq!(wrong.status, status, "{wrong:?}");
+        assert!(wrong.body.contains(named), "{wrong:?}");
+    }
 }
 
 /// A broker's message id contains an address. A link from elsewhere must not make the console connect to any address.

@@ -224,14 +224,22 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         format!("some members did not answer within {max_wait} s: their queues are unknown")
     });
     let clients = clients.unwrap_or_default();
+    let attached = attachments_of(cx, group).await;
+    let received = cx.admin.received_queues(group).await.unwrap_or_default();
+    // Members, offsets and filters can exist without the group's settings.
+    let is_unused = is_complete
+        && members.connection_set.is_empty()
+        && progress.offset_table.is_empty()
+        && received.is_empty()
+        && attached.as_deref().unwrap_or_default().is_empty();
     let (dead, uncounted) = match DeadLetters::of(cx, group).await {
         Ok(letters) => (letters.count(), letters.missing),
+        Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
+            return Err(failure);
+        }
         Err(Failure::Client(Error::GroupNotFound { .. })) => (0, Vec::new()),
         Err(failure) => (0, vec![failure.describe()]),
     };
-
-    let attached = attachments_of(cx, group).await;
-    let received = cx.admin.received_queues(group).await.unwrap_or_default();
 
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(behind(offsets)));

@@ -12,6 +12,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::queries::search::{Found, Search, Stop, readable};
 use crate::queries::selection::{Content, Selection};
 use crate::queries::where_filter::WhereFilter;
+use crate::values::integer;
 
 /// Most messages that a search examines, unless its form says otherwise.
 pub(super) const LIMIT: i64 = 1_000_000;
@@ -47,11 +48,11 @@ pub(super) fn with_selection(path: &str, fields: &Fields, more: &[(&str, &str)])
 
 async fn step(site: &Site, fields: &Fields, limit: i64) -> Result<Found<Line>, Failure> {
     let selection = selection(fields)?;
-    let (broker, id) = (fields.get("broker"), fields.number("queue"));
+    let broker = fields.get("broker");
+    let id = fields.parse_optional("queue", integer::<i32>)?;
     let mut queues = readable(&site.cx, fields.must("topic")?).await?;
     queues.retain(|one| {
-        (broker.is_empty() || one.broker_name == broker)
-            && id.is_none_or(|id| i64::from(one.queue_id) == id)
+        (broker.is_empty() || one.broker_name == broker) && id.is_none_or(|id| one.queue_id == id)
     });
     let notice = (queues.len() > MAX_QUEUES).then(|| {
         format!(
