@@ -115,6 +115,7 @@ fn a_failing_filter_is_reported_with_its_last_error() {
     let found = WAIT.until("the filter", || finding(&lab, "filter failing"));
     let what = found["what"].as_str().unwrap();
     assert!(what.starts_with("Endless@EndlessCG at "), "{found}");
+    assert!(found["remedy"].to_string().contains("--where"), "{found}");
     assert!(!found["reason"].as_str().unwrap().is_empty(), "{found}");
     let list = lab.json("filterList");
     assert!(list[0]["filters"][0]["lastError"].is_string(), "{list}");

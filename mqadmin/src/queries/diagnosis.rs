@@ -483,7 +483,7 @@ async fn filter_servers(cx: &Context, places: &[Place], found: &mut Vec<Finding>
                         "filter failing",
                         format!("{}@{} at {addr} is {}", filter.topic, filter.consumer_group, filter.state),
                         filter.last_error.clone().unwrap_or_default(),
-                        "`mqadmin filter test` runs the module over the same messages; a deployed filter gets past them with `filter attach --on-error` or `skipMessage`, and `filterAttachments -g` shows its last failures",
+                        "`mqadmin filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them with `filter attach --on-error` or `skipMessage`, and `filterAttachments -g` shows its last failures",
                     ));
                 }
             }
