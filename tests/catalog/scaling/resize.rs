@@ -45,6 +45,8 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
     let shrink = format!("topic resize Logs --queues 2 --sets broker-a {AT_ONCE}");
     cluster.fails_with(&shrink, INCOMPLETE, "lag: 1 in Logs");
     cluster.has_queues("Logs", "a:4/2 b:4/0");
+    let described = cluster.ok("topic describe Logs");
+    assert!(described.contains("leaves out empty queues"), "{described}");
     cluster.commit_billing("a", "Logs", 3, 1);
     cluster.fails_with(&shrink, INCOMPLETE, "gone: timers: 1 in Logs");
     let recall = [

@@ -262,7 +262,13 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
             Err(error) => missing.push(cx.reach.describe(&set.addr, &error.into())),
         }
     }
-    Report::default().missing(missing).columns(
+    let leaves_some_out = rows.iter().any(|(set, total)| {
+        let readable = set.values.get("readQueueNums").and_then(Value::as_i64);
+        readable.is_some_and(|readable| readable > total.queues as i64)
+    });
+    let notice = leaves_some_out
+        .then(|| "#Queues leaves out empty queues that take no new messages.".to_owned());
+    let table = Report::default().missing(missing).columns(
         &rows,
         &[
             ("#Broker", "broker", |(set, _)| same(&*set.broker)),
@@ -272,7 +278,8 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
                 shown(total.last_ms, text::time(total.last_ms))
             }),
         ],
-    )
+    );
+    table.lines(notice)
 }
 
 async fn readers(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
