@@ -172,7 +172,7 @@ fn a_replay_to_a_group_that_does_not_read_retries_is_refused() {
         Some(lab.line(line)).filter(|run| run.status == 0)
     });
     assert!(
-        done.out.contains("They wait in %RETRY%PulledCG"),
+        done.out.contains("They wait in %RETRY%PulledCG") && done.out.contains("topic consume"),
         "{done:?}"
     );
 }

@@ -199,7 +199,7 @@ pub(super) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         && cx.admin.consumer_connections(group, None).await.is_err();
     let waiting = is_waiting.then(|| {
         let topic = name::retry_topic(group);
-        format!("The group does not run. They wait in {topic}, which push consumers and receivers read, and pull consumers do not.")
+        format!("The group does not run. They wait in {topic}, which push consumers and receivers read. Pull consumers, such as `mqadmin topic consume`, do not.")
     });
     Ok(
         Report::new(json!({ "group": group, "count": count, "left": left }))
