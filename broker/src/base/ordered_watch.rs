@@ -12,13 +12,27 @@ pub(crate) struct OrderedWatch<T> {
 }
 
 impl<T: Copy + PartialEq> OrderedWatch<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self {
+            value: Mutex::new(value),
+            changed: Notify::new(),
+        }
+    }
+
     pub(crate) fn get(&self) -> T {
         *self.value.lock()
     }
 
     pub(crate) fn set(&self, value: T) {
-        let before = std::mem::replace(&mut *self.value.lock(), value);
-        if before != value {
+        self.change(|present| *present = value);
+    }
+
+    /// `edit` runs under a lock, so it must take no other.
+    pub(crate) fn change(&self, edit: impl FnOnce(&mut T)) {
+        let mut value = self.value.lock();
+        let before = *value;
+        edit(&mut value);
+        if *value != before {
             self.changed.notify_waiters();
         }
     }
@@ -48,13 +62,20 @@ mod tests {
     async fn a_wait_ends_only_after_the_earlier_ones() {
         let watch = Arc::new(OrderedWatch::<u8>::default());
         let mut waits = JoinSet::new();
-        for number in 0..20 {
+        let mut wait = |number| {
             let watch = watch.clone();
             waits.spawn(async move {
                 watch.until(|value| value == 2).await;
                 number
-            });
+            })
+        };
+        let impatient = wait(-1);
+        for number in 0..20 {
+            wait(number);
         }
+        yield_now().await;
+        impatient.abort();
+        assert!(waits.join_next().await.unwrap().is_err());
         for value in [1, 2] {
             yield_now().await;
             assert!(waits.try_join_next().is_none());

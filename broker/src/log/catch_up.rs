@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use minimq_protocol::body::{FullTopicTable, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
-use tokio::sync::Notify;
 
-use crate::base::Mutex;
+use crate::base::OrderedWatch;
 use crate::state::{CatalogCopy, system_topics};
 
 use super::Log;
@@ -41,9 +40,7 @@ pub(crate) struct TermPhase {
 
 pub(crate) struct CatchUp {
     copy: Arc<CatalogCopy>,
-    state: Mutex<TermPhase>,
-    /// Wakes held requests in the order of their arrival. A `watch` would shuffle them.
-    changed: Notify,
+    state: OrderedWatch<TermPhase>,
     /// This and the next repeat the phase for the paths of messages, which take no lock for it.
     serves: AtomicBool,
     is_current: AtomicBool,
@@ -75,11 +72,10 @@ impl CatchUp {
     pub(super) fn new(copy: Arc<CatalogCopy>) -> Self {
         let catch_up = Self {
             copy,
-            state: Mutex::new(TermPhase {
+            state: OrderedWatch::new(TermPhase {
                 term: 0,
                 phase: Phase::Current,
             }),
-            changed: Notify::new(),
             serves: true.into(),
             is_current: true.into(),
             is_announced: false.into(),
@@ -111,18 +107,11 @@ impl CatchUp {
     }
 
     pub(crate) fn state(&self) -> TermPhase {
-        *self.state.lock()
+        self.state.get()
     }
 
-    pub(crate) async fn until(&self, is_reached: impl Fn(&TermPhase) -> bool) -> TermPhase {
-        loop {
-            let changed = self.changed.notified();
-            let state = self.state();
-            if is_reached(&state) {
-                return state;
-            }
-            changed.await;
-        }
+    pub(crate) async fn until(&self, is_reached: impl Fn(TermPhase) -> bool) -> TermPhase {
+        self.state.until(is_reached).await
     }
 
     /// Whether the catalog has taken a topic away from this set, which only keeps its messages.
@@ -180,14 +169,11 @@ impl CatchUp {
     }
 
     fn change(&self, edit: impl FnOnce(&mut TermPhase)) {
-        let mut state = self.state.lock();
-        let before = *state;
-        edit(&mut state);
-        self.is_current
-            .store(state.phase == Phase::Current, Ordering::Release);
-        self.serves.store(state.phase.serves(), Ordering::Release);
-        if *state != before {
-            self.changed.notify_waiters();
-        }
+        self.state.change(|state| {
+            edit(state);
+            self.is_current
+                .store(state.phase == Phase::Current, Ordering::Release);
+            self.serves.store(state.phase.serves(), Ordering::Release);
+        });
     }
 }
