@@ -263,9 +263,11 @@ impl Appender {
         }
         let state = &mut *guard;
         let now = self.clock.now_ms();
-        self.held_since.store(self.uptime_ms(), Ordering::Relaxed);
+        let taken = Instant::now();
+        self.held_since
+            .store(self.uptime_ms(taken), Ordering::Relaxed);
         state.holds += 1;
-        let timer = state.holds.is_multiple_of(TIME_ONE_IN).then(Instant::now);
+        let timer = state.holds.is_multiple_of(TIME_ONE_IN).then_some(taken);
 
         let first = outcomes.len();
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
@@ -540,13 +542,13 @@ impl Appender {
     pub(crate) fn held_ms(&self) -> i64 {
         match self.held_since.load(Ordering::Relaxed) {
             0 => 0,
-            since => self.uptime_ms() - since,
+            since => self.uptime_ms(Instant::now()) - since,
         }
     }
 
     /// Counts from 1. The time of day would not do: after a step of the clock the broker would seem busy, and refuse sends.
-    fn uptime_ms(&self) -> i64 {
-        1 + self.started.elapsed().as_millis() as i64
+    fn uptime_ms(&self, now: Instant) -> i64 {
+        1 + now.duration_since(self.started).as_millis() as i64
     }
 
     /// Calls `work` with the table of queue offsets.
