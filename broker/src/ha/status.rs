@@ -20,6 +20,8 @@ struct CopyState {
     master_end: i64,
     /// When the slave last received something from the master, ms.
     received_ms: i64,
+    /// The same moment by a clock that nobody sets.
+    received_at: Option<Instant>,
     /// When it last sent an acknowledgement, ms.
     acknowledged_ms: i64,
     flow: Flow,
@@ -52,8 +54,10 @@ impl Progress {
 
     pub(super) fn received(&self, bytes: usize, now_ms: i64) {
         let mut state = self.0.lock();
+        let now = Instant::now();
         state.received_ms = now_ms;
-        state.flow.add(bytes as u64, Instant::now());
+        state.received_at = Some(now);
+        state.flow.add(bytes as u64, now);
     }
 
     pub(super) fn acknowledged(&self, now_ms: i64) {
@@ -82,6 +86,19 @@ impl Replication {
                 backlog.as_secs()
             )
         })
+    }
+
+    /// Whether this is a slave that its master may have left behind.
+    pub(crate) fn may_be_outdated(&self) -> bool {
+        let config = self.config.get();
+        if !config.is_slave() {
+            return false;
+        }
+        // After so long a master goes on without a slave.
+        let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
+        let received_at = self.master.progress.0.lock().received_at;
+        let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
+        is_silent || self.master.why_no_copy().is_some() || self.why_behind().is_some()
     }
 
     /// A master's view of its slaves, or a slave's view of its own copy.

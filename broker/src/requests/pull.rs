@@ -6,6 +6,7 @@ use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{FOR_ACCOUNT, FOR_GROUP, PullMessageRequest};
+use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
@@ -35,6 +36,10 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
         .pulls
         .begin(&request, &mut cx.session.gets, &config)?;
     let pulls = &cx.broker.pulls;
+    if would_mix_offsets(cx, header.consumer_group) {
+        spawn(plan.withhold(pulls.clone(), cx.answers.later(id).held()));
+        return Ok(());
+    }
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
     let timeout = if config.broker.long_polling_enable {
         header.suspend_timeout_millis
@@ -89,6 +94,14 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
         Err(error) => return Err(unreadable(&error)),
     }
     Ok(())
+}
+
+/// Whether the group's offsets are the master's, while this slave's queues may not be. The topic may have been deleted and created again
+/// there. An offset in the old topic would then make the group skip messages of the new one. Tools commit no offsets.
+fn would_mix_offsets(cx: &RequestContext<'_, '_>, group: &str) -> bool {
+    cx.broker.replication.may_be_outdated()
+        && cx.session.forwarded.is_open(cx.broker)
+        && group != TOOLS_CONSUMER_GROUP
 }
 
 /// Whether the caller has an account with which a filter server can register. No other may pull on the quota of another account.

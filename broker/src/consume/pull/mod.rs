@@ -1,6 +1,7 @@
 //! Pulling (`PullMessageProcessor` of RocketMQ 4.9.8). `check` decides whether a pull is allowed and chooses its filter, `read` reads
 //! messages and answers, `held` keeps pulls that wait for messages, `wake` reads again for them, `old_reads` paces consumers that catch
-//! up, `archived` waits for the archive, `limited` applies quotas, and `deployed` answers a group that has a deployed filter.
+//! up, `archived` waits for the archive, `limited` applies quotas, `deployed` answers a group that has a deployed filter, and
+//! `withheld` answers for a slave that is behind.
 
 mod archived;
 mod check;
@@ -11,6 +12,7 @@ mod old_reads;
 mod plan;
 mod read;
 mod wake;
+mod withheld;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
