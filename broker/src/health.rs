@@ -7,7 +7,7 @@ use minimq_protocol::internal::health::Impact::{self, Degraded, NotReady, Warnin
 use minimq_protocol::internal::health::{Problem, ProblemKind as Kind, ProblemList};
 use minimq_protocol::perm;
 use minimq_store::Shut;
-use minimq_store::internal::{deleted_log_file, disk_warning, lost_oldest_files, stranded_records};
+use minimq_store::internal::{deleted_log_file, disk_warning, log_losses};
 
 use crate::base::name_servers_of;
 use crate::ha::rival_text;
@@ -69,6 +69,7 @@ impl Broker {
 
     /// The parts without which most clients are served all the same.
     fn check_other_parts(&self, problems: &mut ProblemList) {
+        let losses = log_losses(&self.store);
         let unreadable_part = self.replication.repair_trouble.lock().clone();
         for (kind, reason) in [
             // Only the readers of the damaged records wait.
@@ -87,8 +88,8 @@ impl Broker {
             (Kind::Archive, self.archive_reads.cache_shortage()),
             (Kind::Access, self.replication.users_warning()),
             (Kind::Store, deleted_log_file(&self.store)),
-            (Kind::Store, stranded_records(&self.store)),
-            (Kind::Store, lost_oldest_files(&self.store)),
+            (Kind::Store, losses.end),
+            (Kind::Store, losses.start),
         ] {
             problems.add(Degraded, kind, reason);
         }

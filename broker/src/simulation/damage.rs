@@ -2,12 +2,16 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use fastrand::Rng;
 use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::io::{Disk, SimulatedDisk};
-use minimq_store::{Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, internal};
+use minimq_store::{
+    Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
+    StoreError, internal,
+};
 
 use crate::log::journal::is_journal_record;
 use crate::services::Broker;
@@ -49,6 +53,27 @@ impl Harm {
             Self::ZeroBlock => at / BLOCK * BLOCK..(at / BLOCK + 1) * BLOCK,
             Self::Truncate | Self::Delete => at..file_len,
         }
+    }
+}
+
+/// The files that list the damage of a log.
+pub(super) const LISTS_OF_DAMAGE: [&str; 2] = ["damaged", "unrepaired"];
+
+/// Opens a store. If it refuses a list of damage, does what the refusal tells the operator.
+pub(super) fn open_as_advised(
+    disk: &SimulatedDisk,
+    config: &StoreConfig,
+) -> Result<Store, StoreError> {
+    let open = || Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {});
+    let lists = LISTS_OF_DAMAGE.map(|name| config.store_path_root_dir.join(name));
+    match open() {
+        Err(StoreError::StrayFile { path, .. }) if lists.contains(&path) => {
+            for list in lists.iter().filter(|list| disk.exists(list)) {
+                disk.remove_file(list).unwrap();
+            }
+            open()
+        }
+        opened => opened,
     }
 }
 

@@ -1,9 +1,10 @@
 //! What goes wrong, and how it ends.
 
+use fastrand::Rng;
 use minimq_archive::Condition;
 use minimq_store::io::Disk;
 
-use super::damage::{Harm, Victim};
+use super::damage::{Harm, LISTS_OF_DAMAGE, Victim};
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
 use super::scenario::Roles;
@@ -297,6 +298,27 @@ pub(super) fn damage_file(set: &mut Set) {
     let file = path.strip_prefix(host.root()).unwrap().display();
     set.note(format!(
         "{id} is killed, and {file} suffers {harm:?} at {at:?}"
+    ));
+    // A generator of its own keeps the course of the seeds that tests name.
+    let mut rng = Rng::with_seed(at.unwrap_or(0) as u64);
+    if kind.ends_with("commitlog") && rng.u8(..4) == 0 {
+        damage_list_of_damage(set, id, &mut rng);
+    }
+}
+
+/// The lists name waiting parts only between a start and the repair, so that start is interrupted.
+fn damage_list_of_damage(set: &mut Set, id: usize, rng: &mut Rng) {
+    let host = &mut set.hosts[id];
+    host.interrupt_start();
+    let (list, harm) = (
+        rng.choice(LISTS_OF_DAMAGE).unwrap(),
+        rng.choice(Harm::ALL).unwrap(),
+    );
+    let at = harm.strike(&host.disk, &host.root().join(list), rng);
+    // The operator learns from this start what to do.
+    host.interrupt_start();
+    set.note(format!(
+        "a start of {id} is interrupted, and {list} suffers {harm:?} at {at:?}"
     ));
 }
 

@@ -10,8 +10,8 @@ use minimq_archive::Place;
 use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::config::{Config, Sources};
 use minimq_protocol::delay_level::DelayLevels;
-use minimq_store::internal;
 use minimq_store::io::SimulatedDisk;
+use minimq_store::{StoreConfig, StoreRole, internal};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use crate::services::Broker;
 
 use super::actors::SimulatedProducers;
 use super::archive::ArchiveAudit;
-use super::damage::Victim;
+use super::damage::{Victim, open_as_advised};
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
@@ -252,6 +252,16 @@ impl Host {
         let runtime = paused_runtime();
         let _entered = runtime.enter();
         repair_in(&self.config().to_arc(), &self.environment(), &self.peers()).unwrap();
+        self.disk = internal::disk_after_kill(&self.disk);
+    }
+
+    /// A start that is killed as soon as the store is open, before it asks another member for a copy.
+    pub(super) fn interrupt_start(&mut self) {
+        let config = StoreConfig {
+            role: StoreRole::Slave,
+            ..self.config().get().store_config()
+        };
+        let _store = open_as_advised(&self.disk, &config).unwrap();
         self.disk = internal::disk_after_kill(&self.disk);
     }
 

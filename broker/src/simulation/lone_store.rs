@@ -3,18 +3,16 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use fastrand::Rng;
 use minimq_protocol::message::MessageView;
 use minimq_store::internal::{self, ScrubPass};
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_store::{
-    AppendMessage, Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreClock,
-    StoreConfig, StoreError,
+    AppendMessage, Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
 
-use super::damage::Harm;
+use super::damage::{Harm, open_as_advised};
 use super::host::LOG_FILE_SIZE;
 use super::note;
 use super::world::World;
@@ -49,7 +47,7 @@ pub(super) fn run(mut world: World) {
         }
         disk = internal::disk_after_kill(&disk);
         let touched = damage_file(&disk, rng);
-        let Some(opened) = open_as_advised(&disk) else {
+        let Some(opened) = open(&disk) else {
             return;
         };
         store = opened;
@@ -71,25 +69,17 @@ pub(super) fn run(mut world: World) {
     }
 }
 
-fn open(disk: &SimulatedDisk) -> Result<Store, StoreError> {
+/// `None` if the whole log is gone.
+fn open(disk: &SimulatedDisk) -> Option<Store> {
     let mut config = StoreConfig::new(ROOT);
     config.mapped_file_size_commit_log = LOG_FILE_SIZE;
     config.mapped_file_size_consume_queue = 400;
     config.max_hash_slot_num = 16;
     config.max_index_num = 64;
-    Store::open_on(&config, Arc::new(disk.clone()), StoreClock::System, |_| {})
-}
-
-/// Does what a refusal tells the operator. `None` if the whole log is gone.
-fn open_as_advised(disk: &SimulatedDisk) -> Option<Store> {
     let is_log = |path: &PathBuf| log_offset_of(path).is_some();
-    match open(disk) {
+    match open_as_advised(disk, &config) {
         Ok(store) => Some(store),
         Err(_) if !disk.paths().iter().any(is_log) => None,
-        Err(StoreError::StrayFile { path, .. }) if path.ends_with("damaged") => {
-            disk.remove_file(&path).unwrap();
-            Some(open(disk).unwrap())
-        }
         Err(error) => panic!("the store does not open: {error}"),
     }
 }
@@ -201,9 +191,9 @@ fn has_alarm_for(store: &Store, lost: &Message) -> bool {
     let (first, end) = (store.log().min_offset(), store.log().max_offset());
     let has_files = first.get() >= 0;
     if at >= end {
-        internal::stranded_records(store).is_some()
+        internal::log_losses(store).end.is_some()
     } else if !has_files || at < first {
-        internal::lost_oldest_files(store).is_some()
+        internal::log_losses(store).start.is_some()
     } else {
         store.log_store().damage().contains(at)
     }

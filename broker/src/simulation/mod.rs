@@ -178,6 +178,9 @@ fn seeds_with_rare_crossings_pass() {
         (134, lone_store::run as Course),
         (270, lone_store::run),
         (192, World::run_with_damage),
+        (761, World::run_with_damage),
+        (867, World::run_with_damage),
+        (1093, World::run_with_damage),
     ];
     for (seed, course) in of_brokers.into_iter().chain(of_clusters).chain(of_disks) {
         run(seed, course);

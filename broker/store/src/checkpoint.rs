@@ -19,6 +19,7 @@
 //!
 //! All fields are in one sector, so the disk writes either all or nothing.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -166,6 +167,44 @@ fn encode_log_start(start: i64) -> Vec<u8> {
     [&word[..], &crc32fast::hash(&word).to_be_bytes()].concat()
 }
 
+/// All that the file says.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckpointFile {
+    pub(crate) content: CheckpointContent,
+    /// `None` if the log was empty, or an earlier release has written the file.
+    log_start: Option<i64>,
+}
+
+impl CheckpointFile {
+    /// A missing, short or unreadable file contains no information. The log itself is then checked.
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
+        let path = root.join("checkpoint");
+        if !disk.exists(&path) {
+            return Ok(Self::parse(&[]));
+        }
+        let file = disk
+            .open(&path)
+            .map_err(|error| StoreError::io(&path, "open", error))?;
+        Ok(Self::parse(&read_all(&file).unwrap_or_default()))
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> Self {
+        let field = bytes.get(LOG_START_AT..).unwrap_or_default();
+        let start = field.first_chunk().map(|word| i64::from_be_bytes(*word));
+        Self {
+            content: CheckpointContent::parse(bytes),
+            log_start: start
+                .filter(|start| *start >= 0 && field.starts_with(&encode_log_start(*start))),
+        }
+    }
+
+    /// What the log had below `first_file`, and retention has not deleted.
+    pub(crate) fn lost_start(&self, first_file: i64) -> Option<Range<i64>> {
+        let lost = self.log_start?..first_file.min(self.content.flushed_offset?);
+        (!lost.is_empty()).then_some(lost)
+    }
+}
+
 /// The checkpoint of an open store.
 #[derive(Debug)]
 pub struct Checkpoint {
@@ -183,31 +222,9 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Reads the file under `root`. A missing or short file contains no information.
+    /// See [`CheckpointFile::read`].
     pub(crate) fn load(disk: &dyn Disk, root: &Path) -> Result<CheckpointContent, StoreError> {
-        Ok(CheckpointContent::parse(&Self::read(disk, root)?))
-    }
-
-    /// Where the log began when the file was written. `None` if the log was empty, or another broker or release has written the file.
-    pub(crate) fn load_log_start(disk: &dyn Disk, root: &Path) -> Result<Option<i64>, StoreError> {
-        let bytes = Self::read(disk, root)?;
-        let field = bytes.get(LOG_START_AT..).unwrap_or_default();
-        let is_ours = CheckpointContent::parse(&bytes).flushed_offset.is_some();
-        let start = field.first_chunk().map(|word| i64::from_be_bytes(*word));
-        Ok(start
-            .filter(|start| is_ours && *start >= 0 && field.starts_with(&encode_log_start(*start))))
-    }
-
-    fn read(disk: &dyn Disk, root: &Path) -> Result<Vec<u8>, StoreError> {
-        let path = root.join("checkpoint");
-        if !disk.exists(&path) {
-            return Ok(Vec::new());
-        }
-        let file = disk
-            .open(&path)
-            .map_err(|error| StoreError::io(&path, "open", error))?;
-        // An unreadable file contains no information; the log itself is then checked.
-        Ok(read_all(&file).unwrap_or_default())
+        Ok(CheckpointFile::read(disk, root)?.content)
     }
 
     /// Opens the file for writing. `content` is what was read from it.

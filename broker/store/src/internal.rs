@@ -5,7 +5,7 @@ pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::log_store::cut::Aside;
-pub use crate::mend::{Patch, lost_journal_end, lost_oldest_files, mend, stranded_records};
+pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};

@@ -112,26 +112,38 @@ fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
     (record.topic == JOURNAL_TOPIC).then(|| range.place())
 }
 
-/// What an operator has to know while a file in `cut/` says that the log has lost records that may have been acknowledged.
-#[must_use]
-pub fn stranded_records(store: &Store) -> Option<String> {
-    let copy = store.log_store().first_put_aside(Aside::Stranded)?;
-    Some(format!(
-        "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in {}. \
-         Check the disk unless the power has failed, and send those again that are missing. Then remove the file",
-        copy.display()
-    ))
+/// What an operator has to know while files in `cut/` say that the log has lost records.
+#[derive(Debug)]
+pub struct LogLosses {
+    /// Its oldest files are gone.
+    pub start: Option<String>,
+    /// Its last records are gone, and may have been acknowledged.
+    pub end: Option<String>,
 }
 
-/// What an operator has to know while a file in `cut/` says that the oldest files of the log were lost.
+/// Looks into `cut/`.
 #[must_use]
-pub fn lost_oldest_files(store: &Store) -> Option<String> {
-    let note = store.log_store().first_put_aside(Aside::LostStart)?;
-    Some(format!(
-        "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
-         messages a group has lost, and a backup may have them. To end this alarm, remove {}",
-        note.display()
-    ))
+pub fn log_losses(store: &Store) -> LogLosses {
+    let files = store.log_store().files_put_aside();
+    let first = |wanted| {
+        files
+            .iter()
+            .find_map(|(path, aside)| (*aside == wanted).then(|| path.display()))
+    };
+    LogLosses {
+        start: first(Aside::LostStart).map(|note| {
+            format!(
+                "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
+                 messages a group has lost, and a backup may have them. To end this alarm, remove {note}"
+            )
+        }),
+        end: first(Aside::Stranded).map(|copy| {
+            format!(
+                "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in \
+                 {copy}. Check the disk unless the power has failed, and send those again that are missing. Then remove the file"
+            )
+        }),
+    }
 }
 
 /// Whole records, and where in the log they belong.

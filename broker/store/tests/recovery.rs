@@ -177,12 +177,13 @@ fn with_sync_flush_records_behind_damage_that_looks_torn_are_put_aside_and_repor
         );
         assert!(!store.log_store().epochs().unwrap().intact);
         assert!(
-            internal::stranded_records(&store)
+            internal::log_losses(&store)
+                .end
                 .unwrap()
                 .contains(copy.to_str().unwrap())
         );
         std::fs::remove_file(copy).unwrap();
-        assert_eq!(internal::stranded_records(&store), None);
+        assert_eq!(internal::log_losses(&store).end, None);
     }
 }
 

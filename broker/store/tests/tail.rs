@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_store::internal::{self, lost_oldest_files, stranded_records};
+use minimq_store::internal::{self, log_losses};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
 
@@ -79,7 +79,7 @@ fn after_a_power_cut_the_log_ends_at_the_first_unflushed_damage_in_every_role() 
             assert_eq!(bodies(&store, "T", 0), ["a", "b"]);
             let damage = store.log_store().damage();
             assert_eq!((damage.ranges(), damage.undecided()), (vec![], vec![]));
-            assert_eq!(stranded_records(&store), None);
+            assert_eq!(log_losses(&store).end, None);
             let copy = format!("/s/cut/{:020}", place(&c).start);
             assert_eq!(disk.content(Path::new(&copy)), Some(tail));
             assert!(store.log_store().epochs().is_none_or(|own| !own.intact));
@@ -107,7 +107,7 @@ fn a_write_that_a_kill_has_torn_raises_no_alarm_and_does_not_bar_an_election() {
             change(&disk, LOG, |log| log[place(&d)][written_len..].fill(0));
             let store = open(&disk);
             assert_eq!(bodies(&store, "T", 0), ["a", "b", "c"], "{written_len}");
-            assert_eq!(stranded_records(&store), None, "{written_len}");
+            assert_eq!(log_losses(&store).end, None, "{written_len}");
             assert_eq!(store.log_store().damage().undecided(), []);
             assert!(store.log_store().epochs().is_none_or(|own| own.intact));
         }
@@ -127,7 +127,7 @@ fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
             let case = format!("byte {} of record {number}", at - place(record).start);
             assert_eq!(bodies(&store, "T", 0), others, "{case}");
             let has_hole = !store.log_store().damage().ranges().is_empty();
-            assert!(has_hole || stranded_records(&store).is_some(), "{case}");
+            assert!(has_hole || log_losses(&store).end.is_some(), "{case}");
         }
     }
 }
@@ -151,9 +151,9 @@ fn a_log_that_is_shorter_than_it_was_raises_an_alarm_until_the_operator_ends_it(
     open(&disk).close().unwrap();
     let store = open(&disk);
     let note = format!("/s/cut/{:020}.stranded", place(&b).start);
-    assert!(stranded_records(&store).unwrap().contains(&note));
+    assert!(log_losses(&store).end.unwrap().contains(&note));
     disk.remove_file(Path::new(&note)).unwrap();
-    assert_eq!(stranded_records(&store), None);
+    assert_eq!(log_losses(&store).end, None);
 }
 
 /// A running store whose log has three files.
@@ -173,17 +173,17 @@ fn a_lost_oldest_file_raises_an_alarm_once() {
     disk.remove_file(Path::new(LOG)).unwrap();
     let store = open(&disk);
     let note = format!("/s/cut/{:020}.lost-start", 0);
-    assert!(lost_oldest_files(&store).unwrap().contains(&note));
+    assert!(log_losses(&store).start.unwrap().contains(&note));
     store.close().unwrap();
     disk.remove_file(Path::new(&note)).unwrap();
-    assert_eq!(lost_oldest_files(&open(&disk)), None);
+    assert_eq!(log_losses(&open(&disk)).start, None);
 }
 
 #[test]
 fn a_crash_just_after_retention_raises_no_alarm() {
     let (disk, store) = with_three_files();
     store.log().delete_oldest_file().unwrap().unwrap();
-    assert_eq!(lost_oldest_files(&open(&disk.cut(|| true))), None);
+    assert_eq!(log_losses(&open(&disk.cut(|| true))).start, None);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn retention_by_an_earlier_release_raises_no_alarm() {
     store.close().unwrap();
     disk.remove_file(Path::new(LOG)).unwrap();
     change(&disk, "/s/checkpoint", |bytes| bytes[96..].fill(0));
-    assert_eq!(lost_oldest_files(&open(&disk)), None);
+    assert_eq!(log_losses(&open(&disk)).start, None);
 }
 
 #[test]
@@ -293,4 +293,35 @@ fn a_start_reads_only_the_end_of_what_the_checkpoint_vouches_for() {
         assert_eq!(store.log_store().report().damaged.len(), 1);
         store.close().unwrap();
     }
+}
+
+#[test]
+fn a_member_that_has_lost_the_record_of_a_deletion_serves_the_topic_again() {
+    for (is_member, expected) in [(true, &["a", "b", "c", "d"][..]), (false, &[])] {
+        let (disk, store, _) = written(is_member);
+        let deletion = append(&store, message("Journal", 0, b"deletes T", ""));
+        internal::do_background_work(&store, true).unwrap();
+        store.delete_topic_below("T", deletion.end()).unwrap();
+        store.close().unwrap();
+        change(&disk, LOG, |log| log[place(&deletion)].fill(0));
+        for start in ["first", "second"] {
+            let store = open(&disk);
+            assert_eq!(bodies(&store, "T", 0), expected, "{start} start");
+            store.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_member_gives_no_part_up_because_its_list_of_unrepaired_parts_is_lost() {
+    let (disk, store, [_, b, ..]) = written(true);
+    store.close().unwrap();
+    change(&disk, LOG, |log| log[place(&b)].fill(0));
+    open(&disk).close().unwrap();
+    disk.remove_file(Path::new("/s/unrepaired")).unwrap();
+    let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
+    assert!(refusal.to_string().contains("Remove both"), "{refusal}");
+    disk.remove_file(Path::new("/s/damaged")).unwrap();
+    let waiting = open(&disk).log_store().damage().first_unrepaired();
+    assert_eq!(waiting, Some(b.physical_offset.get()..b.end().get()));
 }

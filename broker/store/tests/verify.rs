@@ -397,3 +397,32 @@ fn findings_about_queues_are_sorted_by_name() {
     assert!(queues.len() > 5, "{findings:#?}");
     assert!(queues.is_sorted(), "{queues:#?}");
 }
+
+#[test]
+fn a_lost_oldest_file_is_found() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = our_store(folder.path());
+    let store = Store::open(&config, |_| {}).unwrap();
+    while store.log().file_list().len() < 3 {
+        append(&store, message("one", 0, &[7; 2_000], ""));
+    }
+    store.log().delete_oldest_file().unwrap().unwrap();
+    let (oldest, from, to) = store.log().file_list().remove(0);
+    store.close().unwrap();
+    let lost_parts = || {
+        let damaged = |finding: &Finding| match finding {
+            Finding::Damaged(range) => Some(range.from..range.to),
+            _ => None,
+        };
+        Vec::from_iter(
+            verify(folder.path())
+                .findings
+                .list
+                .iter()
+                .filter_map(damaged),
+        )
+    };
+    assert_eq!(lost_parts(), []);
+    std::fs::remove_file(oldest).unwrap();
+    assert_eq!(lost_parts(), vec![from..to]);
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_store::Beginning;
-use minimq_store::internal::stranded_records;
+use minimq_store::internal::log_losses;
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::LocalCluster;
 use minimq_testkit::wait::{Within, until_async};
@@ -377,7 +377,7 @@ async fn a_sync_master_that_may_work_alone_first_asks_its_slaves_for_some_second
             slave = until_restarted(slave).await;
         }
         assert_eq!(
-            stranded_records(&slave.broker.store).is_none(),
+            log_losses(&slave.broker.store).end.is_none(),
             is_slave_in_time
         );
         slave.stop().await;

@@ -69,8 +69,10 @@ pub(super) struct QueueList {
     /// Topics whose deletion has started, with the end of the log at that time.
     begun: DeletedTopics,
     remade: RemadeTopics,
-    /// Where this start cuts the log, until the file is written.
+    /// Where this start cuts the log.
     cut: Option<i64>,
+    /// The file has a deletion that this start has undone.
+    is_file_outdated: bool,
 }
 
 /// Deleted topics whose queues a start did not restore, because it cannot be known which messages belong to the
@@ -90,6 +92,7 @@ impl QueueList {
             begun: DeletedTopics::new(),
             remade: RemadeTopics::new(),
             cut: None,
+            is_file_outdated: false,
         }
     }
 
@@ -118,14 +121,8 @@ impl QueueList {
             match parse(line) {
                 Some((topic, Entry::Deleted { below })) => self.set_deleted(topic, below),
                 Some((topic, Entry::DeletedByRecord { below, before })) => {
-                    let is_kept = |at: i64| self.cut.is_none_or(|cut| at <= cut);
-                    let (has_record, before) =
-                        (is_kept(below), if is_kept(before) { before } else { 0 });
                     self.set_deleted(topic, before);
-                    match has_record {
-                        true => self.set_deleted_by_record(topic, below),
-                        false => _ = self.remade.insert(topic.into()),
-                    }
+                    self.set_deleted_by_record(topic, below);
                 }
                 Some((topic, Entry::Deleting { from })) => self.begin_deletion(topic, from),
                 Some((
@@ -156,6 +153,27 @@ impl QueueList {
                 _ => {}
             }
         }
+        if let Some(cut) = self.cut {
+            self.undo_deletions(cut);
+        }
+    }
+
+    /// Undoes the deletions whose records end behind `end`. Returns their topics, whose queues have to be built again.
+    pub(super) fn undo_deletions(&mut self, end: i64) -> Vec<Box<str>> {
+        let is_lost = |topic: &str| self.deleted.get(topic) > Some(&end);
+        let undone: DeletedTopics = self
+            .undone_to
+            .extract_if(.., |topic, _| is_lost(topic))
+            .collect();
+        for (topic, &before) in &undone {
+            let below = if before <= end { before } else { 0 };
+            self.deleted.insert(topic.clone(), below);
+            self.remade.insert(topic.clone());
+            self.lost.retain(|lost| *lost.topic != **topic);
+            self.listed.retain(|listed| *listed.topic != **topic);
+            self.is_file_outdated = true;
+        }
+        undone.into_keys().collect()
     }
 
     /// Called before [`QueueList::read`] by a start that cuts the log.
@@ -237,12 +255,12 @@ impl QueueList {
             .retain(|topic, _| self.deleted.contains_key(topic));
     }
 
-    /// Called when the log ends at `end`. Later messages do not belong to a deleted topic. Returns whether this
-    /// or a cut changes anything.
+    /// Called when the log ends at `end`. Later messages do not belong to a deleted topic. Returns whether the
+    /// file has to be written.
     pub(super) fn end_deleted(&mut self, end: i64) -> bool {
         let beyond = self.deleted.values_mut().filter(|below| **below > end);
-        beyond.map(|below| *below = end).count() > 0
-            || self.cut.take().is_some() && !self.remade.is_empty()
+        let has_lowered = beyond.map(|below| *below = end).count() > 0;
+        std::mem::take(&mut self.is_file_outdated) || has_lowered
     }
 
     /// Whether all messages of a queue belong to a deleted topic.

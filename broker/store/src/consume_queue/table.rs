@@ -286,6 +286,19 @@ impl ConsumeQueues {
         self.queue_list.lock().will_cut(at);
     }
 
+    /// Called at start. Undoes the deletions whose records end behind `end`, and removes the queues of their topics. Returns whether
+    /// there were any.
+    pub(crate) fn undo_deletions(&self, end: i64) -> Result<bool, StoreError> {
+        let topics = self.queue_list.lock().undo_deletions(end);
+        for topic in &topics {
+            for queue in self.of_topic(topic) {
+                self.delete(&queue, i64::MAX)?;
+            }
+            self.leave_out_topic(topic);
+        }
+        Ok(!topics.is_empty())
+    }
+
     /// The deleted topics of which the log still has messages, each with the offset below which these are.
     pub fn deleted_topics(&self) -> Vec<(Box<str>, i64)> {
         self.queue_list

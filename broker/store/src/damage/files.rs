@@ -17,6 +17,11 @@ use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
+const WRONG_SUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
+                         have edited one of them, remove the line `sum` from both instead";
+const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. \
+                          If you have edited it, remove the line `sum` from `damaged` instead";
+
 /// The content of both files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stored {
@@ -27,20 +32,36 @@ pub(super) struct Stored {
 impl Stored {
     /// Ignores invalid lines.
     pub(super) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
-        let unrepaired = checked_lines(disk, &root.join(UNREPAIRED))?;
-        Ok(Self {
-            damaged: parse_damaged(&checked_lines(disk, &root.join(DAMAGED))?),
-            unrepaired: unrepaired.lines().filter_map(parse_place).collect(),
-        })
+        let text = |name| read_text(disk, &root.join(name)).map(Option::unwrap_or_default);
+        let (damaged, unrepaired) = (text(DAMAGED)?, text(UNREPAIRED)?);
+        let (damaged, damaged_sum) = split_sum(&damaged);
+        let (unrepaired, unrepaired_sum) = split_sum(&unrepaired);
+        let refusal = |name, reason| StoreError::StrayFile {
+            path: root.join(name),
+            reason,
+        };
+        match (damaged_sum, unrepaired_sum) {
+            // A wrong offset would hide sound records.
+            (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_SUM)),
+            (_, Sum::Wrong) => Err(refusal(UNREPAIRED, WRONG_SUM)),
+            // The parts that wait for a copy would pass for given up.
+            (Sum::Right, Sum::Missing) if !damaged.is_empty() => {
+                Err(refusal(UNREPAIRED, INCOMPLETE))
+            }
+            _ => Ok(Self {
+                damaged: parse_damaged(damaged),
+                unrepaired: unrepaired.lines().filter_map(parse_place).collect(),
+            }),
+        }
     }
 
-    /// Writes the files that differ from `old`.
+    /// Writes what differs from `old`.
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path, old: &Self) -> Result<(), StoreError> {
         let write = |name: &str, lines: String| {
             replace_file(disk, &root.join(name), with_sum(&lines).as_bytes())
         };
         // First, because a part that is only in `damaged` counts as given up.
-        if self.unrepaired != old.unrepaired {
+        if self != old {
             let line = |part: &Range<i64>| format!("{}\t{}\n", part.start, part.end);
             write(UNREPAIRED, self.unrepaired.iter().map(line).collect())?;
         }
@@ -48,17 +69,6 @@ impl Stored {
             write(DAMAGED, self.damaged.iter().map(line).collect())?;
         }
         Ok(())
-    }
-}
-
-/// A wrong offset in these files would hide sound records, so a wrong sum stops the start.
-fn checked_lines(disk: &dyn Disk, path: &Path) -> Result<String, StoreError> {
-    match split_sum(&read_text(disk, path)?.unwrap_or_default()) {
-        (_, Sum::Wrong) => Err(StoreError::StrayFile {
-            path: path.to_owned(),
-            reason: "its checksum is wrong. If you have edited it, remove its line `sum`. Without this file the damage is found again",
-        }),
-        (lines, Sum::Right | Sum::Missing) => Ok(lines.to_owned()),
     }
 }
 

@@ -143,6 +143,19 @@ impl Derived for DerivedData<'_> {
         enter(self.queues, &mut self.recent, record, &[], restart_below)
     }
 
+    fn undo_deletions(
+        &mut self,
+        end: PhysicalOffset,
+        checkpoint: &CheckpointContent,
+    ) -> Result<bool, StoreError> {
+        let has_undone = self.queues.undo_deletions(end.get())?;
+        if has_undone {
+            self.deletions = self.queues.deletions(checkpoint);
+            self.recent = RecentQueues::default();
+        }
+        Ok(has_undone)
+    }
+
     fn truncate(&mut self, end: PhysicalOffset) -> Result<(), StoreError> {
         self.queues.truncate(end.get())?;
         self.index.truncate(end.get())

@@ -4,6 +4,7 @@
 //! Consumers may be reading the log, so it is not cut at once. The messages after the cut are copied to a file, the file `epochs`
 //! notes the offset, and the next start cuts the log there, as it does after a power cut ([`super::open`]).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +39,13 @@ pub enum Aside {
 }
 
 impl Aside {
+    fn of_file(name: &str) -> Self {
+        let mut marked = [Self::Stranded, Self::LostStart].into_iter();
+        marked
+            .find(|aside| name.ends_with(aside.suffix()))
+            .unwrap_or(Self::Plain)
+    }
+
     fn suffix(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -105,12 +113,13 @@ impl LogStore {
         })
     }
 
-    /// The first file of this kind that no operator has removed yet.
-    pub(crate) fn first_put_aside(&self, aside: Aside) -> Option<PathBuf> {
+    /// The files that no operator has removed yet, the oldest part of the log first.
+    pub(crate) fn files_put_aside(&self) -> BTreeMap<PathBuf, Aside> {
         let folder = self.root.join(FOLDER);
         let entries = self.disk.list(&folder).unwrap_or_default().into_iter();
-        let of_kind = entries.filter(|entry| entry.name.ends_with(aside.suffix()));
-        of_kind.map(|entry| folder.join(entry.name)).min()
+        entries
+            .map(|entry| (folder.join(&entry.name), Aside::of_file(&entry.name)))
+            .collect()
     }
 }
 

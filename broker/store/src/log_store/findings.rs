@@ -2,12 +2,9 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::cut::{Aside, put_aside};
-use crate::checkpoint::{Checkpoint, CheckpointContent};
-use crate::commit_log::file::LogFile;
 use crate::commit_log::folders::LogFolders;
 use crate::commit_log::scanner::LONGEST_RECORD;
 use crate::config::StoreConfig;
@@ -19,24 +16,8 @@ use crate::io::Disk;
 use crate::recovery::scan::{Scan, Scanned};
 use crate::recovery::tail::Torn;
 
-fn has_replicas(epochs: &Epochs) -> bool {
+pub(super) fn has_replicas(epochs: &Epochs) -> bool {
     epochs.content().is_some_and(|own| !own.epochs.is_empty())
-}
-
-/// What the log had before its first file, and retention has not deleted.
-pub(super) fn lost_start(
-    disk: &dyn Disk,
-    root: &Path,
-    checkpoint: &CheckpointContent,
-    files: &[Arc<LogFile>],
-) -> Result<Option<Range<i64>>, StoreError> {
-    let start = Checkpoint::load_log_start(disk, root)?;
-    let (Some(start), Some(flushed), Some(first)) =
-        (start, checkpoint.flushed_offset, files.first())
-    else {
-        return Ok(None);
-    };
-    Ok(Some(start..first.base.min(flushed)).filter(|lost| !lost.is_empty()))
 }
 
 /// A lone broker raises the alarm. A member of a set gets files of zeros, which are then repaired like any other damage.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::findings::{lost_start, note_findings, note_lost_start};
+use super::findings::{has_replicas, note_findings, note_lost_start};
 use super::{LogStore, cut};
 use crate::append::Appender;
-use crate::checkpoint::{Checkpoint, CheckpointContent};
+use crate::checkpoint::{Checkpoint, CheckpointContent, CheckpointFile};
 use crate::clock::StoreClock;
 use crate::commit_log::CommitLog;
 use crate::commit_log::file::LogFile;
@@ -92,7 +92,8 @@ fn recover(
     }
     let last_run = LastRun::read(disk, config);
     let clean = last_run.stop == Stop::Clean;
-    let mut checkpoint = Checkpoint::load(disk, root)?;
+    let checkpoint_file = CheckpointFile::read(disk, root)?;
+    let mut checkpoint = checkpoint_file.content;
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     let epochs = Epochs::load(shared_disk, root, clean, sync_flush, &checkpoint)?;
     let size = config.mapped_file_size_commit_log as i64;
@@ -114,7 +115,9 @@ fn recover(
     }
     derived.load(clean, &checkpoint)?;
     let queues_end = derived.largest_end().get();
-    let lost_start = lost_start(disk, root, &checkpoint, &files)?;
+    let lost_start = files
+        .first()
+        .and_then(|first| checkpoint_file.lost_start(first.base));
     if cut_at.is_none() {
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
@@ -145,7 +148,7 @@ fn recover(
         end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };
-    let mut scanned = scan_log(&scan, derived, progress)?;
+    let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
     scanned.report.extended = extended;
 
     note_findings(disk, &scan, &scanned, &damage, &epochs)?;
@@ -190,10 +193,16 @@ fn refuse_missing_log(
 /// Scans the end of the log; if the queues lack older records, all of it. Afterwards `derived` ends where the log does.
 fn scan_log(
     scan: &Scan<'_>,
+    epochs: &Epochs,
     derived: &mut dyn Derived,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Scanned, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
+    // The set may go on without a deletion that this member's log has lost. If the record comes back, it deletes the topic again.
+    if has_replicas(epochs) && derived.undo_deletions(scanned.report.end, &scan.checkpoint)? {
+        tracing::warn!("the log has lost the deletion of a topic: rebuilding the topic's queues");
+        scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
+    }
     derived.truncate(scanned.report.end)?;
     if scan.lacks_records(&scanned.queues, derived) {
         tracing::warn!("the consume queues lack records of the log: rebuilding all of them");

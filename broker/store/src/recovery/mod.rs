@@ -180,6 +180,20 @@ pub trait Derived {
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
+    /// Undoes the deletions of topics whose records end behind `end`. Returns whether there were any. All records must then be
+    /// passed to [`Derived::accept`] again.
+    ///
+    /// # Errors
+    /// When the queues of these topics cannot be removed.
+    #[doc(hidden)]
+    fn undo_deletions(
+        &mut self,
+        _end: PhysicalOffset,
+        _checkpoint: &CheckpointContent,
+    ) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
     /// Removes everything about records at or after `end`.
     ///
     /// # Errors

@@ -30,10 +30,11 @@ pub use self::files::StoreSizes;
 use self::index::IndexCheck;
 use self::queues::QueueCheck;
 pub use self::report::{Finding, Findings, VerifyReport};
-use crate::checkpoint::CheckpointContent;
+use crate::checkpoint::{CheckpointContent, CheckpointFile};
 use crate::commit_log::file::LogFile;
 use crate::config::StoreConfig;
 use crate::consume_queue::{Deletions, QueueNames};
+use crate::damage::DamagedRange;
 use crate::damage::files::{DAMAGED, parse_damaged};
 use crate::damage::list::{DamageState, DamagedPart};
 use crate::delay_level::DelayLevels;
@@ -85,6 +86,8 @@ pub struct StoreReader {
     layout: Layout,
     delay_levels: DelayLevels,
     checkpoint: CheckpointContent,
+    /// The oldest files of the log, if they are gone although retention has not deleted them.
+    lost_start: Option<Range<i64>>,
     clean: bool,
     most_findings: usize,
 }
@@ -105,12 +108,18 @@ impl StoreReader {
         if in_use && !options.while_running {
             return Err(StoreError::Locked { path: lock });
         }
+        let layout = Layout::of(root, options)?;
+        // After the list of files, because a running broker writes the checkpoint before it deletes one.
+        let checkpoint =
+            CheckpointFile::parse(&std::fs::read(root.join("checkpoint")).unwrap_or_default());
         Ok(Self {
-            layout: Layout::of(root, options)?,
+            lost_start: layout
+                .log
+                .first()
+                .and_then(|first| checkpoint.lost_start(first.base)),
+            layout,
             delay_levels: DelayLevels::of_setting(&options.message_delay_level)?,
-            checkpoint: CheckpointContent::parse(
-                &std::fs::read(root.join("checkpoint")).unwrap_or_default(),
-            ),
+            checkpoint: checkpoint.content,
             // A running broker has this file too, and will remove it.
             clean: in_use || !root.join("abort").exists(),
             root: root.to_owned(),
@@ -223,6 +232,10 @@ impl StoreReader {
         let log = self.scan(&mut walk, progress)?;
         let mut findings = walk.findings;
         findings.rebuilt_from = findings.rebuilt_from.map(|from| from.min(log.end.get()));
+        if let Some(lost) = self.lost_start.clone() {
+            let reason = "the oldest files are gone, but retention has not deleted them";
+            findings.add(Finding::Damaged(DamagedRange::without_record(lost, reason)));
+        }
         for range in &log.damaged {
             findings.add(Finding::Damaged(range.clone()));
         }
