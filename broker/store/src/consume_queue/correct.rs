@@ -127,10 +127,10 @@ impl ConsumeQueue {
     /// Used in recovery. Whether the first files are gone, although the log, which starts at `log_min`, may have their messages.
     pub(super) fn lacks_start(&self, listed_first: i64, log_min: i64) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        Ok(first > listed_first
-            && self
-                .entry(first)?
-                .is_some_and(|entry| entry.physical_offset > log_min))
+        // Filler does not say where in the log the messages before it are.
+        let may_follow_kept =
+            |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
+        Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_kept))
     }
 
     /// Adds filler up to the offset that was next before this start, or up to `listed_next` if that is higher.
