@@ -1,13 +1,14 @@
 //! What a member of a set does at its start about damage in its log, before any consumer can skip the messages there.
 
 use std::cell::LazyCell;
+use std::ops::Range;
 
 use minimq_store::internal::{self, DamageState, DoubtfulEnd, Patch};
 use minimq_store::{PhysicalOffset, Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
 use crate::base::StartError;
-use crate::ha::{LONGEST_COPY, Remedy, own_copy};
+use crate::ha::{LONGEST_COPY, Members, Remedy, own_copy};
 use crate::log::journal::Cause;
 
 use super::{Opened, Opener};
@@ -99,19 +100,40 @@ impl Opener<'_> {
     /// its own bytes make the next start read the log again from there.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
         let mut members = LazyCell::new(|| self.members(&opened.store));
+        let mut members_for_end = LazyCell::new(|| self.members_with_same_end(&opened.store));
+        let end = opened.store.log().max_offset().get();
+        let mut copy_of = |part: &Range<i64>| {
+            let members = if part.start < end {
+                &mut *members
+            } else {
+                &mut *members_for_end
+            };
+            Handle::current().block_on(members.copy_of(part))
+        };
         let mut patches = Vec::new();
         for gap in opened.journal.gaps() {
             if gap.cause == Cause::Damaged
                 && let Some(part) = opened.journal.log().damaged_part(&gap)
-                && let Some(copy) = Handle::current()
-                    .block_on(members.copy_of(&part))
-                    .or_else(|| own_copy(&opened.store, &part))
+                && let Some(copy) = copy_of(&part).or_else(|| own_copy(&opened.store, &part))
             {
                 tracing::warn!("{copy}");
                 patches.push(copy.patch);
             }
         }
         patches
+    }
+
+    /// The members whose records behind the end of this log can be those that it has lost. A later master has written others there.
+    /// With them the slave's log would differ from that master's by its epochs, so it would be cut and copied again at each start.
+    fn members_with_same_end<'s>(&'s self, store: &'s Store) -> Members<'s> {
+        let mut members = self.members(store);
+        if self.store_config.role == StoreRole::Slave
+            && let Some(own) = store.log_store().epochs()
+            && let epoch @ 1.. = own.last_epoch(store.log().max_offset().plus(1))
+        {
+            Handle::current().block_on(members.keep_those_in_epoch(epoch));
+        }
+        members
     }
 
     /// Whether replication brings back the end of this broker's log, as it does after a power cut.
