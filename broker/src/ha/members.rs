@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// At most so many bytes are copied at once.
 pub(crate) const LONGEST_COPY: i64 = 64 << 20;
 /// The head of a record has its offset, checksum and times within so many bytes.
-const HEAD_LEN: i64 = 64;
+pub(super) const HEAD_LEN: i64 = 64;
 /// Records at these distances after a part are compared. The nearer ones may be damaged in the other log, and the others missing.
 const DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 

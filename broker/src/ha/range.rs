@@ -3,6 +3,7 @@
 use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
 use super::frame::MasterLog;
+use super::members::HEAD_LEN;
 
 /// A slave first requests this many bytes that it already has, and compares them with its own.
 pub(super) const COMPARED: i64 = 64 * 1024;
@@ -103,8 +104,8 @@ pub(super) struct CopyStart {
     pub(super) own: Range,
     /// The first offset to request; 0: the master decides.
     pub(super) from: i64,
-    /// How many bytes that both logs have are to be compared.
-    pub(super) compared: i64,
+    /// So many equal bytes from there on show that the logs do not differ earlier.
+    convincing_len: i64,
     /// Whether the epochs show that the slave's log is a copy of the master's.
     is_same_log: bool,
 }
@@ -113,10 +114,16 @@ impl CopyStart {
     /// For a RocketMQ 4.9.8 master, of whose log only the range is known.
     pub(super) fn by_range(own: Range, theirs: Range, compared: i64) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(own, theirs, compared)?;
+        // A log begins with a record. Anywhere else, the equal bytes may be a part of two similar bodies.
+        let convincing_len = if from == theirs.first {
+            HEAD_LEN
+        } else {
+            compared / 2
+        };
         Ok(Self {
             own,
             from,
-            compared,
+            convincing_len,
             is_same_log: false,
         })
     }
@@ -166,7 +173,7 @@ impl CopyStart {
         let at = at + equal as i64;
         // A few equal bytes may be chance: the logs may differ before the compared part too.
         let may_differ_earlier =
-            at - self.from < self.compared / 2 && self.from > self.own.first.max(1);
+            at - self.from < self.convincing_len && self.from > self.own.first.max(1);
         if self.is_same_log {
             Err(LogMismatch::Damaged(at))
         } else if may_differ_earlier {
@@ -263,12 +270,12 @@ mod tests {
     fn a_difference_counts_as_the_first_only_after_enough_equal_bytes() {
         let ours = b"same-ours";
         let theirs = b"same-its";
-        let compare = |from, compared, at| {
+        let compare = |from, compared: i64, at| {
             let own = range(0, 1000);
             let begin = CopyStart {
                 own,
                 from,
-                compared,
+                convincing_len: compared / 2,
                 is_same_log: false,
             };
             assert_eq!(begin.compare(at, ours, ours), Ok(()));
@@ -277,5 +284,16 @@ mod tests {
         assert_eq!(compare(900, 100, 900), LogMismatch::CompareMore(900));
         assert_eq!(compare(900, 100, 945), LogMismatch::Differs(950));
         assert_eq!(compare(1, 1600, 1), LogMismatch::Differs(6));
+    }
+
+    #[test]
+    fn at_the_start_of_the_masters_log_the_head_of_a_record_is_enough() {
+        let begin = CopyStart::by_range(range(0, 900), range(500, 2000), COMPARED).unwrap();
+        let differ_after = |len| {
+            let [ours, theirs] = [1, 2].map(|last| [vec![7; len], vec![last]].concat());
+            begin.compare(500, &ours, &theirs).unwrap_err()
+        };
+        assert_eq!(differ_after(40), LogMismatch::CompareMore(500));
+        assert_eq!(differ_after(100), LogMismatch::Differs(600));
     }
 }
