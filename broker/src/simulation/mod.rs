@@ -173,16 +173,11 @@ fn seeds_with_rare_crossings_pass() {
         1_798_708_111_152,
     ]
     .map(|seed| (seed, World::run as Course));
-    let of_clusters = [66, 710, 988].map(|seed| (seed, cluster::run as Course));
-    let of_disks = [
-        (134, lone_store::run as Course),
-        (270, lone_store::run),
-        (192, World::run_with_damage),
-        (761, World::run_with_damage),
-        (867, World::run_with_damage),
-        (1093, World::run_with_damage),
-    ];
-    for (seed, course) in of_brokers.into_iter().chain(of_clusters).chain(of_disks) {
+    let of_clusters = [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as Course));
+    let of_stores = [134, 270, 1203].map(|seed| (seed, lone_store::run as Course));
+    let of_sets =
+        [192, 761, 867, 1093, 1642, 1818].map(|seed| (seed, World::run_with_damage as Course));
+    for (seed, course) in [&of_brokers[..], &of_clusters, &of_stores, &of_sets].concat() {
         run(seed, course);
     }
 }

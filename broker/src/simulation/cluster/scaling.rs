@@ -167,7 +167,14 @@ impl Operator {
     }
 
     async fn consume(&mut self) -> Option<()> {
-        let pulled = self.client.pull_at(READER, 0, Manner::Thorough).await?;
+        let mut pulled = self.client.pull_at(READER, 0, Manner::Thorough).await?;
+        if pulled.records.is_empty() && pulled.has_more {
+            // The first message has expired, so the broker only names the next one.
+            pulled = self
+                .client
+                .pull_at(READER, pulled.next_offset, Manner::Thorough)
+                .await?;
+        }
         for record in &pulled.records {
             self.model.get().scaling.ledger.deliver(number_of(record));
         }
