@@ -325,3 +325,14 @@ fn a_member_gives_no_part_up_because_its_list_of_unrepaired_parts_is_lost() {
     let waiting = open(&disk).log_store().damage().first_unrepaired();
     assert_eq!(waiting, Some(b.physical_offset.get()..b.end().get()));
 }
+
+#[test]
+fn parts_that_are_given_up_need_no_list_of_unrepaired_parts() {
+    let (disk, store, [_, b, ..]) = written(false);
+    store.close().unwrap();
+    change(&disk, LOG, |log| log[place(&b)].fill(0));
+    open(&disk).close().unwrap();
+    // Earlier releases write that file only for a part that waits.
+    disk.remove_file(Path::new("/s/unrepaired")).unwrap();
+    assert_eq!(bodies(&open(&disk), "T", 0), ["a", "c", "d"]);
+}

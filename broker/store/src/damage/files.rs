@@ -17,10 +17,13 @@ use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
+/// The first line of `damaged` while some of its parts are in `unrepaired`.
+const WAITING: &str = "waiting\n";
+
 const WRONG_SUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
-                         have edited one of them, remove the line `sum` from both instead";
+                         have edited the file, remove its line `sum` instead";
 const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. \
-                          If you have edited it, remove the line `sum` from `damaged` instead";
+                          If you have edited it, remove the lines `waiting` and `sum` from `damaged` instead";
 
 /// The content of both files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +48,7 @@ impl Stored {
             (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_SUM)),
             (_, Sum::Wrong) => Err(refusal(UNREPAIRED, WRONG_SUM)),
             // The parts that wait for a copy would pass for given up.
-            (Sum::Right, Sum::Missing) if !damaged.is_empty() => {
+            (_, Sum::Missing) if damaged.starts_with(WAITING) => {
                 Err(refusal(UNREPAIRED, INCOMPLETE))
             }
             _ => Ok(Self {
@@ -65,10 +68,27 @@ impl Stored {
             let line = |part: &Range<i64>| format!("{}\t{}\n", part.start, part.end);
             write(UNREPAIRED, self.unrepaired.iter().map(line).collect())?;
         }
-        if self.damaged != old.damaged {
-            write(DAMAGED, self.damaged.iter().map(line).collect())?;
+        if self.damaged != old.damaged || self.has_waiting_parts() != old.has_waiting_parts() {
+            let head = self.has_waiting_parts().then(|| WAITING.to_owned());
+            write(
+                DAMAGED,
+                head.into_iter()
+                    .chain(self.damaged.iter().map(line))
+                    .collect(),
+            )?;
         }
         Ok(())
+    }
+
+    /// Whether a part of `damaged` waits for a copy.
+    pub(super) fn is_waiting(&self, range: &DamagedRange) -> bool {
+        self.unrepaired
+            .iter()
+            .any(|place| place.contains(&range.from.get()))
+    }
+
+    fn has_waiting_parts(&self) -> bool {
+        self.damaged.iter().any(|range| self.is_waiting(range))
     }
 }
 

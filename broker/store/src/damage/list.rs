@@ -100,11 +100,7 @@ impl DamageList {
         let stored = Stored::read(&**disk, root)?;
         let mut parts = Vec::new();
         for range in stored.damaged.iter().cloned() {
-            let waits = stored
-                .unrepaired
-                .iter()
-                .any(|place| place.contains(&range.from.get()));
-            let state = if waits {
+            let state = if stored.is_waiting(&range) {
                 DamageState::Unrepaired
             } else {
                 DamageState::GivenUp
