@@ -67,7 +67,7 @@ pub(super) fn open_as_advised(
     let open = || Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {});
     let lists = LISTS_OF_DAMAGE.map(|name| config.store_path_root_dir.join(name));
     match open() {
-        Err(StoreError::StrayFile { path, .. }) if lists.contains(&path) => {
+        Err(StoreError::Io { path, .. }) if lists.contains(&path) => {
             for list in lists.iter().filter(|list| disk.exists(list)) {
                 disk.remove_file(list).unwrap();
             }

@@ -320,7 +320,11 @@ fn a_member_gives_no_part_up_because_its_list_of_unrepaired_parts_is_lost() {
     open(&disk).close().unwrap();
     disk.remove_file(Path::new("/s/unrepaired")).unwrap();
     let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
-    assert!(refusal.to_string().contains("Remove both"), "{refusal}");
+    let refusal = refusal.to_string();
+    assert!(
+        refusal.contains("Remove both") && !refusal.contains("move it away"),
+        "{refusal}"
+    );
     disk.remove_file(Path::new("/s/damaged")).unwrap();
     let waiting = open(&disk).log_store().damage().first_unrepaired();
     assert_eq!(waiting, Some(b.physical_offset.get()..b.end().get()));

@@ -5,6 +5,7 @@
 //! | `damaged` | the queues were built without | first offset, end offset, topic, queue id, queue offset (`-` if unknown), reason |
 //! | `unrepaired` | waits for a copy, and may lie beyond the end of the log | first offset, end offset |
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -39,10 +40,8 @@ impl Stored {
         let (damaged, unrepaired) = (text(DAMAGED)?, text(UNREPAIRED)?);
         let (damaged, damaged_sum) = split_sum(&damaged);
         let (unrepaired, unrepaired_sum) = split_sum(&unrepaired);
-        let refusal = |name, reason| StoreError::StrayFile {
-            path: root.join(name),
-            reason,
-        };
+        let refusal =
+            |name, reason| StoreError::io(root.join(name), "read", io::Error::other(reason));
         match (damaged_sum, unrepaired_sum) {
             // A wrong offset would hide sound records.
             (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_SUM)),
