@@ -272,7 +272,9 @@ impl Replication {
         // The version counter of a master that lost its table starts again: its missing topics were not deleted.
         if version.counter > before.counter {
             let deleted = known.iter().map(|topic| &topic.topic_name);
-            let deleted = deleted.filter(|topic| !topics.contains_key(*topic));
+            // No master deletes a system topic, but some do not list them all: RocketMQ leaves out that of half messages.
+            let deleted = deleted
+                .filter(|topic| !topics.contains_key(*topic) && !name::is_system_topic(topic));
             self.delete_queues(deleted.cloned().collect(), end).await?;
         }
         self.replace_tables(|| self.topics.replace(version, topics))?;

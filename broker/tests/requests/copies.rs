@@ -7,7 +7,10 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{DeleteTopicRequest, RegisterBrokerRequest, RegisterBrokerResponse};
+use minimq_protocol::message::RecordFields;
+use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
 };
@@ -234,6 +237,82 @@ async fn a_slave_that_becomes_the_master_delivers_delayed_messages_once() {
     master.stop().await;
 }
 
+/// What a master reports of its log.
+fn range(first: i64, end: i64) -> KvTable {
+    let table = [("commitLogMinOffset", first), ("commitLogMaxOffset", end)];
+    KvTable {
+        table: table
+            .map(|(key, value)| (key.to_owned(), value.to_string()))
+            .into(),
+    }
+}
+
+/// A log without a journal, in which each topic has one message.
+fn log_with(topics: &[&str]) -> Vec<u8> {
+    let (host, body) = ("127.0.0.1:10911".parse().unwrap(), b"body");
+    let mut log = Vec::new();
+    for topic in topics {
+        let record = RecordFields {
+            topic,
+            queue_id: 0,
+            flag: 0,
+            queue_offset: 0,
+            physical_offset: log.len() as i64,
+            sys_flag: 0,
+            born_timestamp: 1,
+            born_host: host,
+            store_timestamp: 1,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body_crc: body_crc(body),
+            body,
+            properties: b"",
+            appended_properties: b"",
+        };
+        log.extend(record.encode().unwrap());
+    }
+    log
+}
+
+/// The table of a Java master lacks the topic of half messages, which a slave of ours lists from its start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_of_a_java_master_deletes_a_deleted_topic_and_keeps_open_transactions() {
+    let log = log_with(&[TRANS_HALF_TOPIC, "Gone"]);
+    let java = NameServer::default();
+    let (server, name_server) = java.start();
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
+    *java.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
+    *java.figures.lock().unwrap() = range(0, log.len() as i64);
+    let slave = Harness::start_timed(&[SLAVE[0], SLAVE[1], &name_server], |timings| {
+        timings.table_copy = Duration::ZERO;
+    })
+    .await;
+    let (mut stream, _) = port.accept().await.unwrap();
+    assert_eq!(stream.read_i64().await.unwrap(), -1, "not decided yet");
+    let from = stream.read_i64().await.unwrap();
+    let block = &log[from as usize..];
+    stream.write_i64(from).await.unwrap();
+    stream.write_u32(block.len() as u32).await.unwrap();
+    stream.write_all(block).await.unwrap();
+    let has_queue = |topic| !slave.broker.store.queues().of_topic(topic).is_empty();
+    until_async("the messages", async || has_queue("Gone")).await;
+
+    let list_topics = |table| {
+        let mut tables = java.tables.lock().unwrap();
+        tables.insert(request::GET_ALL_TOPIC_CONFIG, table);
+    };
+    let is_listed = |topic| slave.broker.topics.contains(topic);
+    list_topics(r#"{"dataVersion":{"counter":8},"topicConfigTable":{"Gone":{},"Stays":{}}}"#);
+    until_async("the topics", async || is_listed("Stays")).await;
+    list_topics(r#"{"dataVersion":{"counter":9},"topicConfigTable":{"Stays":{}}}"#);
+    until_async("the deletion", async || !is_listed("Gone")).await;
+    assert!(!has_queue("Gone"));
+    assert!(has_queue(TRANS_HALF_TOPIC), "the transaction is lost");
+    slave.stop().await;
+}
+
 /// The recorded data of a Java master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_master() {
@@ -252,14 +331,6 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
     *java.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
-    let range = |first: i64, end: i64| {
-        let table = [("commitLogMinOffset", first), ("commitLogMaxOffset", end)];
-        KvTable {
-            table: table
-                .map(|(key, value)| (key.to_owned(), value.to_string()))
-                .into(),
-        }
-    };
     let is_empty = |question: Responder| {
         let answer = Command::response(question.request(), 0);
         question.respond(answer.with_body(range(-1, 0).to_wire()));
