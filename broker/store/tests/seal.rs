@@ -96,9 +96,9 @@ fn the_head_is_believed_only_if_the_body_explains_the_damage() {
         check(&bytes, VerifyBody::Crc),
         Verdict::Damaged {
             record: None,
-            damage: Damage::Seal,
+            damage,
             ..
-        }
+        } if damage.to_string().contains("its head, topic or properties are damaged")
     ));
     bytes[15] ^= 1;
     bytes[88] ^= 1;

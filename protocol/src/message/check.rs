@@ -30,7 +30,7 @@ pub enum Verdict<'a> {
         /// Bytes of the record.
         size: usize,
         /// The record, as far as it can be read. `None` if a field that every reader needs is wrong, or may be: see
-        /// [`Damage::Seal`].
+        /// [`Damage::BodyCrc`].
         record: Option<RecordRef<'a>>,
         /// The first fault found.
         damage: Damage,
@@ -44,10 +44,12 @@ pub enum Verdict<'a> {
 /// What is wrong in a record with consistent lengths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// The body does not have the stored checksum.
-    #[error("the body's checksum is {computed}, the record says {stored}")]
+    /// The body does not have the stored checksum, or the seal does not match. If the two numbers are equal, the body is sound,
+    /// and any other field may be wrong.
+    // The seal has no variant of its own, because programs match this enum exhaustively.
+    #[error("{}", checksum_fault(*.stored, *.computed))]
     BodyCrc {
-        /// What the record says.
+        /// What the record says about its body.
         stored: i32,
         /// The checksum of what is there.
         computed: i32,
@@ -62,9 +64,14 @@ pub enum Damage {
     /// caller must decide whether the record is damaged. See [`Soundness`].
     #[error("the properties text is not sound: {0:?}")]
     Properties(Soundness),
-    /// The body is sound, but the seal does not match. Any other field may be wrong.
-    #[error("the record's checksum does not match: its head, topic or properties are damaged")]
-    Seal,
+}
+
+fn checksum_fault(stored: i32, computed: i32) -> String {
+    if stored == computed {
+        "the record's checksum does not match: its head, topic or properties are damaged".to_owned()
+    } else {
+        format!("the body's checksum is {computed}, the record says {stored}")
+    }
 }
 
 /// Checks the record at the start of `bytes`, which must contain everything up to the end of the readable part.
@@ -92,7 +99,15 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
     let damage = match verify_body {
         VerifyBody::Crc => match Seal::of(&record) {
             Seal::Holds => None,
-            Seal::Broken => body_damage(&record).or(Some(Damage::Seal)),
+            Seal::Broken if record.body_crc_holds() => {
+                let (stored, computed) = (record.body_crc(), record.body_crc());
+                return Verdict::Damaged {
+                    size,
+                    record: None,
+                    damage: Damage::BodyCrc { stored, computed },
+                };
+            }
+            Seal::Broken => body_damage(&record),
             Seal::Absent => body_damage(&record).or_else(|| text_damage(&record)),
         },
         VerifyBody::Skip => text_damage(&record).filter(|_| Seal::of(&record) != Seal::Holds),
@@ -101,7 +116,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
-            record: (damage != Damage::Seal).then_some(record),
+            record: Some(record),
             damage,
         },
     }
