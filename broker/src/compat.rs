@@ -129,7 +129,11 @@ pub mod stats {
 #[doc(hidden)]
 pub mod topic {
     pub use crate::metadata::Wanted;
-    pub use crate::state::{MAX_QUEUES, TopicTable};
+    pub use crate::state::TopicTable;
+
+    /// The most queues that a topic can have.
+    // Not a re-export, because `packaging/check-api` cannot follow one into another crate.
+    pub const MAX_QUEUES: i32 = crate::state::MAX_QUEUES;
 }
 
 /// SQL and tag filters.

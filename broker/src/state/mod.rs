@@ -42,7 +42,7 @@ pub(crate) use in_flight::step_changes;
 pub(crate) use in_flight_queue::{Claim, Queue, Run, Step, Steps};
 pub(crate) use late_starts::{LateStart, LateStarts};
 pub(crate) use locks::QueueLocks;
-pub use minimq_protocol::internal::limits::MAX_QUEUES;
+pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, Queues, warn_if_back};
 pub(crate) use ranges::Ranges;
 pub(crate) use table::{Entries, Item, Table};

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
+use std::panic::UnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,6 +95,9 @@ pub struct DamageList {
     reports: Mutex<BTreeSet<i64>>,
     readers_wait: AtomicBool,
 }
+
+// Programs may rely on this trait, which the handle of the disk would take away.
+impl UnwindSafe for DamageList {}
 
 impl DamageList {
     pub(crate) fn load(disk: &Arc<dyn Disk>, root: &Path) -> Result<Self, StoreError> {
