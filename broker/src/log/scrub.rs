@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minimq_common::config::Config;
 use minimq_store::Store;
-use minimq_store::internal::ScrubPass;
+use minimq_store::internal::{ScrubPass, check_counters};
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -91,11 +91,7 @@ impl Scrub {
         }
         *self.error.lock() = last_error;
         // The first pass may be over before anybody has seen what the start has found.
-        let passes = store
-            .log_store()
-            .counters()
-            .scrub_passes
-            .load(Ordering::Relaxed);
+        let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
         if findings(store) == findings_before && passes > 1 {
             self.past_findings.store(findings_before, Ordering::Relaxed);
         }
@@ -134,7 +130,7 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
 
 /// What the start, readers and the scrub have found in queues and index. Damage of the log has its own list.
 fn findings(store: &Store) -> u64 {
-    let counters = store.log_store().counters();
+    let counters = check_counters(store);
     [
         &counters.corrected_entries,
         &counters.rebuilt_queues,

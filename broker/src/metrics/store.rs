@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use minimq_common::monitoring::Series;
+use minimq_store::internal::all_counters;
 use minimq_store::io::Space;
 
 use crate::services::Broker;
@@ -125,7 +126,7 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 /// How long the stages of sends take, and the counters of the store. Request 28 returns them as `send.…` and `store.…`.
 pub(super) fn stages(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let sends = broker.stats.send.snapshot();
-    let of_store = broker.store.log_store().counters().snapshot();
+    let of_store = all_counters(&broker.store);
     let named = |part, list: &[(&str, u64)]| -> Vec<(String, u64)> {
         let name = |(name, value): &(&str, u64)| (format!("minimq_{part}_{name}"), *value);
         list.iter().map(name).collect()

@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
-    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// Totals since the store was opened.
+    ($(#[$attribute:meta])+ $type:ident { $($(#[doc = $doc:literal])+ $name:ident,)+ }) => {
+        $(#[$attribute])+
         #[derive(Debug, Default)]
-        pub struct Counters {
+        pub struct $type {
             $($(#[doc = $doc])+ pub $name: AtomicU64,)+
         }
 
-        impl Counters {
+        impl $type {
             /// All names with their present values.
             #[must_use]
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
@@ -21,64 +21,78 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Append: messages stored.
-    appended_messages,
-    /// Append: bytes of their records.
-    appended_bytes,
-    /// Append: messages refused.
-    refused_messages,
-    /// Append: number of times the lock was taken.
-    append_holds,
-    /// Append: nanoseconds for which the lock was held (only when timed, one in 64).
-    append_hold_nanos,
-    /// Append: number of times this was timed.
-    append_holds_timed,
-    /// Append: number of times it had to wait for pages or the next file.
-    room_waits,
-    /// Append: files started.
-    rolls,
-    /// Preallocator: files created.
-    files_made,
-    /// Preallocator: files that could not be created.
-    files_not_made,
-    /// Preallocator: bytes of pages prepared.
-    populated_bytes,
-    /// Preallocator: bytes of old pages released.
-    released_bytes,
-    /// Flush: number of syncs.
-    flushes,
-    /// Flush: nanoseconds spent on syncs.
-    flush_nanos,
-    /// Flush: the longest sync, nanoseconds.
-    flush_nanos_max,
-    /// Flush: bytes synced.
-    flushed_bytes,
-    /// Flush: waiting senders answered after a sync.
-    flush_waiters,
-    /// Flush: waiting senders whose time limit ended during a sync.
-    flush_timeouts,
-    /// Flush: syncs that failed.
-    flush_failures,
-    /// Checkpoint: number of writes.
-    checkpoints,
-    /// Dispatch: messages whose queue entries were written.
-    dispatched_messages,
-    /// Dispatch: batches of records.
-    dispatch_batches,
-    /// Dispatch: nanoseconds spent on batches, including the notification of held pulls.
-    dispatch_nanos,
-    /// Index: records read.
-    indexed_records,
-    /// Queue entries that disagreed with the log and were corrected.
-    corrected_entries,
-    /// Damaged queues that the start has built again. A wrong sum in the list of queues counts as one.
-    rebuilt_queues,
-    /// Scrub: times that a damaged index was built again.
-    index_rebuilds,
-    /// Scrub: bytes of the log checked.
-    scrubbed_bytes,
-    /// Scrub: times that it has reached the end of the log.
-    scrub_passes,
+    /// Totals since the store was opened.
+    Counters {
+        /// Append: messages stored.
+        appended_messages,
+        /// Append: bytes of their records.
+        appended_bytes,
+        /// Append: messages refused.
+        refused_messages,
+        /// Append: number of times the lock was taken.
+        append_holds,
+        /// Append: nanoseconds for which the lock was held (only when timed, one in 64).
+        append_hold_nanos,
+        /// Append: number of times this was timed.
+        append_holds_timed,
+        /// Append: number of times it had to wait for pages or the next file.
+        room_waits,
+        /// Append: files started.
+        rolls,
+        /// Preallocator: files created.
+        files_made,
+        /// Preallocator: files that could not be created.
+        files_not_made,
+        /// Preallocator: bytes of pages prepared.
+        populated_bytes,
+        /// Preallocator: bytes of old pages released.
+        released_bytes,
+        /// Flush: number of syncs.
+        flushes,
+        /// Flush: nanoseconds spent on syncs.
+        flush_nanos,
+        /// Flush: the longest sync, nanoseconds.
+        flush_nanos_max,
+        /// Flush: bytes synced.
+        flushed_bytes,
+        /// Flush: waiting senders answered after a sync.
+        flush_waiters,
+        /// Flush: waiting senders whose time limit ended during a sync.
+        flush_timeouts,
+        /// Flush: syncs that failed.
+        flush_failures,
+        /// Checkpoint: number of writes.
+        checkpoints,
+        /// Dispatch: messages whose queue entries were written.
+        dispatched_messages,
+        /// Dispatch: batches of records.
+        dispatch_batches,
+        /// Dispatch: nanoseconds spent on batches, including the notification of held pulls.
+        dispatch_nanos,
+        /// Index: records read.
+        indexed_records,
+    }
+}
+
+pub(crate) mod checks {
+    use super::{AtomicU64, Ordering};
+
+    counters! {
+        /// What the checks of log, queues and index have done since the store was opened. These are no fields of `Counters`, because
+        /// programs may construct that type.
+        CheckCounters {
+            /// Queue entries that disagreed with the log and were corrected.
+            corrected_entries,
+            /// Damaged queues that the start has built again. A wrong sum in the list of queues counts as one.
+            rebuilt_queues,
+            /// Scrub: times that a damaged index was built again.
+            index_rebuilds,
+            /// Scrub: bytes of the log checked.
+            scrubbed_bytes,
+            /// Scrub: times that it has reached the end of the log.
+            scrub_passes,
+        }
+    }
 }
 
 /// Adds to a counter.

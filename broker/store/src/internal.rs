@@ -1,6 +1,7 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
 pub use crate::consume_queue::cursor::QueueCursor;
+pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
@@ -29,6 +30,20 @@ use crate::append::Notify;
 use crate::{
     AppendMessage, AppendOutcome, Appended, Author, PhysicalOffset, ReplicaError, Store, StoreError,
 };
+
+/// What the checks of log, queues and index have done.
+#[must_use]
+pub fn check_counters(store: &Store) -> &CheckCounters {
+    &store.log().check_counters
+}
+
+/// The names and present values of all counters.
+#[must_use]
+pub fn all_counters(store: &Store) -> Vec<(&'static str, u64)> {
+    let mut all = store.log_store().counters().snapshot();
+    all.extend(check_counters(store).snapshot());
+    all
+}
 
 /// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
 pub fn append_untold_as(

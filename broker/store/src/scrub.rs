@@ -82,7 +82,7 @@ impl ScrubPass {
             false => self.check_chains(store, bytes),
         };
         add(
-            &store.log().counters.scrub_passes,
+            &store.log().check_counters.scrub_passes,
             self.is_finished().into(),
         );
         checked
@@ -112,7 +112,7 @@ impl ScrubPass {
             Ok(())
         })?;
         let checked = self.rest.start.abs_diff(from);
-        add(&store.log().counters.scrubbed_bytes, checked);
+        add(&store.log().check_counters.scrubbed_bytes, checked);
         let next = (!self.rest.is_empty()).then_some(self.rest.start);
         // Without the note, a restart only repeats a part of the work.
         let _ = save_position(store, next);

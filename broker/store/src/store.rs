@@ -538,7 +538,7 @@ fn finish_queues(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), Sto
         .last()
         .map_or(0, |hole| hole.to.get());
     let rebuilt = queues.finish_recovery(holes_end, log_store.log().max_offset().get())?;
-    add(&log_store.counters().rebuilt_queues, rebuilt);
+    add(&log_store.log().check_counters.rebuilt_queues, rebuilt);
     log_store.with_queues(|offsets| {
         queues
             .next_offsets(&mut |topic, queue_id, next| offsets.raise(topic, queue_id, next.get()));

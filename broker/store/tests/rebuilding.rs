@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use minimq_store::consume_queue::{ExtUnit, QueueEntry};
 use minimq_store::internal::{
-    ScrubPass, disk_after_kill, disk_without_threads, do_background_work,
+    ScrubPass, check_counters, disk_after_kill, disk_without_threads, do_background_work,
 };
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, MessageFilter, Store, StoreConfig};
@@ -119,7 +119,7 @@ impl Scene {
 
     /// Finishes a pass, and returns how many faults it has found in queues and index.
     fn scrub(&self) -> u64 {
-        let counters = self.store.log_store().counters();
+        let counters = check_counters(&self.store);
         let faults =
             || counters.corrected_entries.load(Relaxed) + counters.index_rebuilds.load(Relaxed);
         do_background_work(&self.store, true).unwrap();
@@ -399,12 +399,7 @@ fn a_list_of_queues_counts_with_a_wrong_sum_and_without_one() {
         });
         assert_eq!(scene.store.queues().deleted_topics().len(), 1);
         assert_eq!(
-            scene
-                .store
-                .log_store()
-                .counters()
-                .rebuilt_queues
-                .load(Relaxed),
+            check_counters(&scene.store).rebuilt_queues.load(Relaxed),
             faults
         );
     }

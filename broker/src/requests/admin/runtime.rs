@@ -9,6 +9,7 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::{Command, name, version};
+use minimq_store::internal::all_counters;
 use minimq_store::io::Space;
 
 use crate::config::WhenAlone;
@@ -204,7 +205,7 @@ impl Table {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);
         }
-        for (name, value) in broker.store.log_store().counters().snapshot() {
+        for (name, value) in all_counters(&broker.store) {
             self.put(format!("store.{name}"), value);
         }
     }

@@ -28,6 +28,7 @@ use self::file::LogFile;
 use self::folders::LogFolders;
 use crate::checkpoint::Checkpoint;
 use crate::config::{FlushDiskType, StoreConfig};
+use crate::counters::checks::CheckCounters;
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::io::Disk;
@@ -55,6 +56,7 @@ pub struct CommitLog {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) folders: LogFolders,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) check_counters: CheckCounters,
     pub(crate) recent_records: RecentRecords,
     checkpoint: Arc<Checkpoint>,
     file_size: i64,
@@ -92,6 +94,7 @@ impl CommitLog {
             disk,
             folders: LogFolders::of(config),
             counters,
+            check_counters: CheckCounters::default(),
             recent_records: RecentRecords::default(),
             file_size: config.mapped_file_size_commit_log as i64,
             hot_window: i64::try_from(config.hot_window_bytes).unwrap_or(i64::MAX),

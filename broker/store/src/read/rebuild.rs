@@ -99,7 +99,10 @@ impl Reader {
     #[must_use]
     #[doc(hidden)]
     pub fn corrected_entries(&self) -> u64 {
-        self.log.counters.corrected_entries.load(Ordering::Acquire)
+        self.log
+            .check_counters
+            .corrected_entries
+            .load(Ordering::Acquire)
     }
 
     /// One entry for each of these offsets: filler, or a place in the log. Reads the log only for those that cannot be right.
@@ -413,7 +416,7 @@ impl Reader {
             .filter(|(stored, right)| stored != right)
             .count();
         if wrong > 0 && queue.replace(first, right, generation)? {
-            add(&self.log.counters.corrected_entries, wrong as u64);
+            add(&self.log.check_counters.corrected_entries, wrong as u64);
             tracing::warn!(
                 topic = queue.topic(),
                 queue = queue.queue_id(),
