@@ -98,7 +98,7 @@ fn the_head_is_believed_only_if_the_body_explains_the_damage() {
             record: None,
             damage,
             ..
-        } if damage.to_string().contains("its head, topic or properties are damaged")
+        } if damage.is_broken_seal() && damage.to_string().contains("its head, topic or properties")
     ));
     bytes[15] ^= 1;
     bytes[88] ^= 1;

@@ -46,8 +46,7 @@ pub enum Verdict<'a> {
 pub enum Damage {
     /// The body does not have the stored checksum, or the seal does not match. If the two numbers are equal, the body is sound,
     /// and any other field may be wrong.
-    // The seal has no variant of its own, because programs match this enum exhaustively.
-    #[error("{}", checksum_fault(*.stored, *.computed))]
+    #[error("{}", self.checksum_fault(*.stored, *.computed))]
     BodyCrc {
         /// What the record says about its body.
         stored: i32,
@@ -66,11 +65,29 @@ pub enum Damage {
     Properties(Soundness),
 }
 
-fn checksum_fault(stored: i32, computed: i32) -> String {
-    if stored == computed {
-        "the record's checksum does not match: its head, topic or properties are damaged".to_owned()
-    } else {
-        format!("the body's checksum is {computed}, the record says {stored}")
+// A broken seal has no variant of its own, because programs match this enum exhaustively.
+impl Damage {
+    fn broken_seal(record: &RecordRef<'_>) -> Self {
+        Self::BodyCrc {
+            stored: record.body_crc(),
+            computed: record.body_crc(),
+        }
+    }
+
+    /// Whether the body is sound and the seal is not, so that no other field can be trusted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_broken_seal(&self) -> bool {
+        matches!(self, Self::BodyCrc { stored, computed } if stored == computed)
+    }
+
+    fn checksum_fault(&self, stored: i32, computed: i32) -> String {
+        if self.is_broken_seal() {
+            "the record's checksum does not match: its head, topic or properties are damaged"
+                .to_owned()
+        } else {
+            format!("the body's checksum is {computed}, the record says {stored}")
+        }
     }
 }
 
@@ -99,15 +116,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
     let damage = match verify_body {
         VerifyBody::Crc => match Seal::of(&record) {
             Seal::Holds => None,
-            Seal::Broken if record.body_crc_holds() => {
-                let (stored, computed) = (record.body_crc(), record.body_crc());
-                return Verdict::Damaged {
-                    size,
-                    record: None,
-                    damage: Damage::BodyCrc { stored, computed },
-                };
-            }
-            Seal::Broken => body_damage(&record),
+            Seal::Broken => body_damage(&record).or_else(|| Some(Damage::broken_seal(&record))),
             Seal::Absent => body_damage(&record).or_else(|| text_damage(&record)),
         },
         VerifyBody::Skip => text_damage(&record).filter(|_| Seal::of(&record) != Seal::Holds),
@@ -116,7 +125,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
-            record: Some(record),
+            record: (!damage.is_broken_seal()).then_some(record),
             damage,
         },
     }
