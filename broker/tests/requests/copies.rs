@@ -80,6 +80,15 @@ impl NameServer {
         let setting = format!("namesrvAddr={}", server.local_addr());
         (server, setting)
     }
+
+    /// Makes `server` answer as the master of this log too. Returns the port from which slaves copy it.
+    async fn become_master(&self, server: &ServerHandle, log: &[u8]) -> TcpListener {
+        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
+        *self.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
+        *self.figures.lock().unwrap() = range(0, log.len() as i64);
+        port
+    }
 }
 
 pub(crate) const SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=1"];
@@ -281,10 +290,7 @@ async fn a_slave_of_a_java_master_deletes_a_deleted_topic_and_keeps_open_transac
     let log = log_with(&[TRANS_HALF_TOPIC, "Gone"]);
     let java = NameServer::default();
     let (server, name_server) = java.start();
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
-    *java.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
-    *java.figures.lock().unwrap() = range(0, log.len() as i64);
+    let port = java.become_master(&server, &log).await;
     let slave = Harness::start_timed(&[SLAVE[0], SLAVE[1], &name_server], |timings| {
         timings.table_copy = Duration::ZERO;
     })
@@ -328,14 +334,11 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
         ..NameServer::default()
     };
     let (server, name_server) = java.start();
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
-    *java.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
+    let port = java.become_master(&server, &log).await;
     let is_empty = |question: Responder| {
         let answer = Command::response(question.request(), 0);
         question.respond(answer.with_body(range(-1, 0).to_wire()));
     };
-    *java.figures.lock().unwrap() = range(0, log.len() as i64);
     *java.tables.lock().unwrap() = BTreeMap::from([
         (
             request::GET_ALL_TOPIC_CONFIG,
@@ -381,7 +384,7 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     is_empty(overtaken);
     let offset = |broker: &Harness| broker.broker.offsets.get("G", "Polled", 0);
     until_async("the tables", async || offset(&slave) == Some(50)).await;
-    let alarm = format!("{client_port}: its log ends at 0");
+    let alarm = format!("{}: its log ends at 0", server.local_addr());
     assert!(
         !warnings
             .lock()
