@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minimq_common::acl::Request;
-use minimq_common::acl::internal::{Denied, Level, Rights};
+use minimq_common::acl::internal::{Denied, Level, Rights, reload_changed_users};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -82,6 +82,8 @@ fn check_access(
     let Some(access) = &state.access else {
         return Ok(Rights::UNLIMITED);
     };
+    // A client may use a new user or right as soon as the broker has confirmed it.
+    reload_changed_users(access);
     let caller = access.identify(&Request {
         code: command.code,
         fields: || command.ext.iter(),

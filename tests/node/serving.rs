@@ -182,16 +182,8 @@ async fn consumers_upload_filters_only_with_the_option() {
     machines.start_all(&[0], "--key cluster.key");
     machines.ok("topic create T");
     machines.ok("user create shop -p secret-of-shop -t Super");
-    // The filter server learns of a new user within two seconds.
-    let names_the_option = async || {
-        start(&machines)
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("--allow-filter-uploads")
-    };
-    WAIT.until_async("the refusal names the option", names_the_option)
-        .await;
+    let refusal = start(&machines).await.unwrap_err().to_string();
+    assert_says(&refusal, &["--allow-filter-uploads"]);
     machines.node(0).stop();
     machines.start_all(&[0], "--key cluster.key --allow-filter-uploads");
     start(&machines).await.unwrap();

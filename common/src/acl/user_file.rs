@@ -205,6 +205,15 @@ pub fn why_unstored(control: &AccessControl) -> Option<String> {
     control.unstored.lock().clone()
 }
 
+/// Reads the file now if it has changed, for a server that shares it with the one that writes it. Otherwise this costs one `stat`.
+pub fn reload_changed_users(control: &AccessControl) {
+    let mut stored = control.stored.lock();
+    let has_changed = |file: &UserFile| Stamp::of(&file.path).ok() != file.stamp;
+    if stored.user_file.as_ref().is_some_and(has_changed) {
+        control.reload(&mut stored);
+    }
+}
+
 /// Stores the users of a master or a catalog, and puts them in force, whatever their size, and even if the file is damaged.
 ///
 /// # Errors

@@ -150,11 +150,7 @@ async fn the_users_of_the_broker_count_at_its_filter_server() {
         ],
     )
     .await;
-    for (topic, password, code) in [
-        ("T", "secret", 0),
-        ("T", "wrong", 16),
-        ("Other", "secret", 16),
-    ] {
+    let upload = async |topic, password| {
         let config = ClientConfig {
             signer: Some(Arc::new(Account("app", password))),
             ..ClientConfig::default()
@@ -163,12 +159,16 @@ async fn the_users_of_the_broker_count_at_its_filter_server() {
             client: Client::new(config).unwrap(),
             ..Member::new(server.local_addr(), "CG", topic)
         };
-        assert_eq!(
-            member.upload(SEQUENCE_ID).await.0,
-            code,
-            "{topic} {password}"
-        );
-    }
+        member.upload(SEQUENCE_ID).await.0
+    };
+    assert_eq!(upload("T", "secret").await, 0);
+    assert_eq!(upload("T", "wrong").await, 16);
+    assert_eq!(upload("Other", "secret").await, 16);
+
+    let changed = users.replace("secret", "new-secret");
+    std::fs::write(folder.path().join("users.json"), changed).unwrap();
+    assert_eq!(upload("T", "secret").await, 16, "a change counts at once");
+    assert_eq!(upload("T", "new-secret").await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
