@@ -255,7 +255,9 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
         json(&lab, &format!("user describe app {ROOT}"))["policies"],
         json!([])
     );
-    assert_eq!(run("user grant app Read Topic:T").status, 1);
+    let wrong_action = run("user grant app Read Topic:T");
+    assert_eq!(wrong_action.status, 1);
+    assert_has(&wrong_action.err, ": ACTIONS is \"Read\"");
     assert_has(&run("user grant app Pub T").err, "Topic:Orders");
 }
 
