@@ -7,6 +7,22 @@ use minimq_remoting::ClientConfig;
 use super::*;
 
 #[test]
+fn a_lone_node_that_has_lost_its_file_of_users_says_how_to_get_them_back() {
+    let mut machines = Machines::one();
+    machines.ok("user create shop -p secret-of-shop");
+    machines.node(0).stop();
+    let config = machines.path("data-0/broker-a/config");
+    std::fs::remove_file(config.join("users.json")).unwrap();
+    machines.node(0).spawn_again();
+    let remedy = "users.revision and restart: the broker then takes the users of its catalog";
+    machines.node(0).says(remedy);
+    machines.node(0).stop();
+    std::fs::remove_file(config.join("users.revision")).unwrap();
+    machines.start_again(0);
+    assert_says(&machines.ok("user list"), &["admin", "shop"]);
+}
+
+#[test]
 #[ignore = "long; .ci/run runs it"]
 fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password() {
     let mut machines = Machines::three();

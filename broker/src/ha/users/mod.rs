@@ -119,8 +119,8 @@ impl SetUsers {
     fn why_lost(&self) -> Option<String> {
         (self.was_lost.load(Ordering::Relaxed) && self.in_force().is_empty()).then(|| {
             format!(
-                "{} is missing. A slave gets it from its master; otherwise copy it from another member. To begin with new users, \
-                 delete {} and restart",
+                "{} is missing. A slave gets it from its master; otherwise copy it from another member. Or delete {} and restart: \
+                 the broker then takes the users of its catalog, which a node has, and without one begins with new users",
                 self.files.users.display(),
                 self.files.revision.display()
             )
