@@ -6,7 +6,7 @@
 name: minimq-node
 
 x-container: &container
-  image: minimq:0.1.5
+  image: minimq:0.1.6
   pull_policy: never
   build: { context: .., dockerfile: container/Dockerfile }
   read_only: true

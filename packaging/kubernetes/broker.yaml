@@ -43,7 +43,7 @@ spec:
             matchLabels: { app: minimq-broker }
       containers:
         - name: broker
-          image: minimq:0.1.5
+          image: minimq:0.1.6
           imagePullPolicy: IfNotPresent
           command: [mqbroker]
           env:
@@ -84,7 +84,7 @@ spec:
             - { name: data, mountPath: /data }
         # It has no readiness probe, since the broker serves without it.
         - name: filtersrv
-          image: minimq:0.1.5
+          image: minimq:0.1.6
           imagePullPolicy: IfNotPresent
           command: [mqfiltersrv, --broker, "127.0.0.1:10911"]
           env:

@@ -43,7 +43,7 @@ spec:
             matchLabels: { app: minimq-namesrv }
       containers:
         - name: namesrv
-          image: minimq:0.1.5
+          image: minimq:0.1.6
           imagePullPolicy: IfNotPresent
           command: [mqnamesrv]
           env:

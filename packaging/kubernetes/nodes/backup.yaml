@@ -29,7 +29,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: minimq:0.1.5
+              image: minimq:0.1.6
               imagePullPolicy: IfNotPresent
               command: [mqadmin, backup, broker-a, -b, broker-a, -n, "minimq-0.minimq:9876;minimq-1.minimq:9876;minimq-2.minimq:9876",
                         --users, --passphrase-file, /etc/minimq/passphrase, --credentials, /etc/minimq/backup.yml,

@@ -53,7 +53,7 @@ spec:
                 matchLabels: { app: minimq }
       containers:
         - name: node
-          image: minimq:0.1.5
+          image: minimq:0.1.6
           imagePullPolicy: IfNotPresent
           command:
             - minimq
