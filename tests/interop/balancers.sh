@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs the SDKs through Debian's nginx and HAProxy, with the configurations of docs/reference/proxy.md: balancers.sh [PATTERN].
+# `balancers.sh unpack` only provides the two programs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 unpacked=$(realpath -m "${CARGO_TARGET_DIR:-target}/balancers")
@@ -21,4 +22,4 @@ if ! runs >/dev/null 2>&1; then
   runs
 fi
 
-BALANCERS=$unpacked/usr/sbin tests/interop/sdks.sh "$@"
+[ "${1:-}" = unpack ] || BALANCERS=$unpacked/usr/sbin tests/interop/sdks.sh "$@"
