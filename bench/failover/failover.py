@@ -52,7 +52,8 @@ def one_round(cluster: MiniMq | Nats, event: str) -> dict[str, Pauses]:
     victim = cluster.master() % len(MACHINES) + 1 if event == "slave-crash" else cluster.master()
     begun = time.time()
     if event == "vanish":
-        machines.vanish(victim, AWAY_SECONDS)
+        with machines.away(victim):
+            time.sleep(AWAY_SECONDS)
     else:
         machines.stop(victim, "broker", signal.SIGTERM if event == "sigterm" else signal.SIGKILL)
         time.sleep(SUPERVISOR_SECONDS)

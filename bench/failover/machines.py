@@ -1,10 +1,12 @@
 """Three machines in network namespaces, on a bridge with no way out. The clients are on the bridge's own address."""
 
+import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 MACHINES = (1, 2, 3)
@@ -67,16 +69,34 @@ class Machines:
             os.killpg(process.pid, how)
         process.wait()
 
-    def vanish(self, machine: int, seconds: float) -> None:
-        """No peer learns that the connections have ended."""
+    @contextlib.contextmanager
+    def away(self, machine: int) -> Iterator[None]:
+        """The machine vanishes: no peer learns that the connections have ended."""
         ip(f"link set port{machine} down")
         names = [name for owner, name in self.running if owner == machine]
         for name in names:
             self.stop(machine, name)
-        time.sleep(seconds)
+        yield
         ip(f"link set port{machine} up")
         for name in names:
             self.start(machine, name)
+
+    @contextlib.contextmanager
+    def dropping(self, machine: int, selectors: list[str]) -> Iterator[None]:
+        """The machine sends no packet that one of these selectors of ip-rule(8) matches."""
+
+        def change_rules(verb: str) -> None:
+            for selector in selectors:
+                subprocess.run([*self.enter(machine), "ip", "rule", verb, *selector.split(), "blackhole"], check=True)
+
+        change_rules("add")
+        yield
+        change_rules("delete")
+
+    def copy_outputs(self, destination: Path) -> None:
+        destination.mkdir(parents=True, exist_ok=True)
+        for output in self.folder.glob("*.out"):
+            shutil.copy(output, destination)
 
     def stop_all(self) -> None:
         for machine, name in list(self.running):
