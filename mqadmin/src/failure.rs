@@ -29,9 +29,9 @@ pub(crate) enum Failure {
     /// The options contradict each other.
     #[error("{0}")]
     Usage(String),
-    /// The value of an option is wrong.
-    #[error("--{option} {problem}")]
-    Value { option: String, problem: String },
+    /// A value is wrong. `name` is as the user knows it: `--offset`, `ACTIONS`, or a field of the console.
+    #[error("{name} {problem}")]
+    Value { name: String, problem: String },
     /// The command line cannot be parsed, or asks for help.
     #[error(transparent)]
     Syntax(#[from] clap::Error),

@@ -87,10 +87,7 @@ fn reworded(command: &Command, error: clap::Error) -> Failure {
     let named = Vec::from_iter(command.get_arguments().filter(|arg| is_named(arg, &error)));
     let failure = match (error.kind(), error.source()) {
         (ErrorKind::ValueValidation, Some(cause)) => match cause.downcast_ref::<WrongValue>() {
-            Some(wrong) => named.first().map(|arg| match arg.is_positional() {
-                true => Failure::Usage(format!("{} {wrong}", name_of(arg))),
-                false => wrong.of(&name_of(arg)),
-            }),
+            Some(wrong) => named.first().map(|arg| wrong.of(&as_typed(arg))),
             None => Some(Failure::Usage(cause.to_string())),
         },
         (ErrorKind::ArgumentConflict, _) => conflict(command, &named),

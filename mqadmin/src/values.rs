@@ -22,10 +22,10 @@ impl WrongValue {
         Self(format!("is \"{text}\", it must be {expected}"))
     }
 
-    /// `option` is a long name without dashes.
-    pub(crate) fn of(&self, option: &str) -> Failure {
+    /// The name of an option includes its dashes.
+    pub(crate) fn of(&self, name: &str) -> Failure {
         Failure::Value {
-            option: option.to_owned(),
+            name: name.to_owned(),
             problem: self.0.clone(),
         }
     }

@@ -142,7 +142,7 @@ async fn reset_queue(
     let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
     let wanted = match (args.offset, args.timestamp.ms) {
         (Some(offset), _) => {
-            check_range(offset, &position.ends).map_err(|wrong| wrong.of("offset"))?
+            check_range(offset, &position.ends).map_err(|wrong| wrong.of("--offset"))?
         }
         (None, when::LATEST) => *position.ends.end(),
         (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,

@@ -96,10 +96,11 @@ impl Action {
 
     /// A complaint about a value, reworded to name the field's label.
     fn with_label(&self, failure: &Failure) -> Option<Failure> {
-        let Failure::Value { option, problem } = failure else {
+        let Failure::Value { name, problem } = failure else {
             return None;
         };
-        let field = self.fields.iter().find(|field| field.name == option)?;
+        let name = name.trim_start_matches('-');
+        let field = self.fields.iter().find(|field| field.name == name)?;
         Some(Failure::Usage(format!("\"{}\" {problem}", field.label)))
     }
 

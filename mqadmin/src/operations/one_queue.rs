@@ -143,7 +143,7 @@ impl<'p> Position<'p> {
     }
 
     pub(crate) fn step_to(&self, from: i64, to: i64) -> Result<Step, Failure> {
-        check_range(to, &self.ends).map_err(|wrong| wrong.of("to"))?;
+        check_range(to, &self.ends).map_err(|wrong| wrong.of("--to"))?;
         if !self.at.contains(&from) {
             return Err(self.elsewhere(from));
         }
