@@ -82,7 +82,7 @@ fn check_access(
     let Some(access) = &state.access else {
         return Ok(Rights::UNLIMITED);
     };
-    // A client may use a new user or right as soon as the broker has confirmed it.
+    // A change counts as soon as the broker has confirmed it. A reload only before refusals would miss a withdrawn right.
     reload_changed_users(access);
     let caller = access.identify(&Request {
         code: command.code,

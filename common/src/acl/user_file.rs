@@ -82,12 +82,16 @@ impl UserFile {
         outcome
     }
 
+    /// Whether the file was written, replaced or removed since this server last read or wrote it.
+    fn has_changed(&self) -> bool {
+        Stamp::of(&self.path).ok() != self.stamp
+    }
+
     fn read_if_changed(&mut self) -> Poll {
-        let stamp = Stamp::of(&self.path).ok();
-        if stamp == self.stamp && self.fault.is_none() {
+        if self.fault.is_none() && !self.has_changed() {
             return Poll::Unchanged;
         }
-        self.stamp = stamp;
+        self.stamp = Stamp::of(&self.path).ok();
         match read(&self.path) {
             Ok(mut users) => {
                 // A generated file may lack these names.
@@ -208,8 +212,7 @@ pub fn why_unstored(control: &AccessControl) -> Option<String> {
 /// Reads the file now if it has changed, for a server that shares it with the one that writes it. Otherwise this costs one `stat`.
 pub fn reload_changed_users(control: &AccessControl) {
     let mut stored = control.stored.lock();
-    let has_changed = |file: &UserFile| Stamp::of(&file.path).ok() != file.stamp;
-    if stored.user_file.as_ref().is_some_and(has_changed) {
+    if stored.user_file.as_ref().is_some_and(UserFile::has_changed) {
         control.reload(&mut stored);
     }
 }
