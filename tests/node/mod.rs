@@ -3,8 +3,10 @@
 mod growing;
 mod keys;
 mod mistakes;
+mod released;
 mod replacing;
 mod serving;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,6 +32,8 @@ static TURNS: Semaphore = Semaphore::const_new(3);
 struct Machines {
     running: BTreeMap<usize, Program>,
     ports: Vec<u16>,
+    /// The `minimq` that the next start runs.
+    program: PathBuf,
     /// The option for the size of log files.
     log_size: &'static str,
     folder: TempDir,
@@ -41,6 +45,7 @@ impl Machines {
         let machines = Self {
             _turn: Within::seconds(1200).until("a turn", || TURNS.try_acquire().ok()),
             running: BTreeMap::new(),
+            program: env!("CARGO_BIN_EXE_minimq").into(),
             log_size: SMALL_LOG,
             ports: (0..count).map(|_| ports::free(PORTS_PER_NODE)).collect(),
             folder: tempfile::tempdir().unwrap(),
@@ -69,7 +74,7 @@ impl Machines {
     }
 
     fn minimq(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
+        let mut command = Command::new(&self.program);
         command
             .args(line.split_whitespace())
             .current_dir(self.folder.path());
@@ -140,6 +145,14 @@ impl Machines {
         std::fs::remove_dir_all(self.path(&format!("data-{machine}"))).unwrap();
     }
 
+    /// Stops a node, and checks every record of its store.
+    #[track_caller]
+    fn stop_and_verify(&mut self, machine: usize) {
+        self.node(machine).stop();
+        let run = self.run_bare(&format!("storeVerify data-{machine}/broker-a"));
+        assert_eq!(run.status, 0, "{run:?}");
+    }
+
     /// By `/readyz`.
     fn is_ready(&self, machine: usize) -> bool {
         finish(&mut self.minimq(&format!("probe {}", self.ports[machine] + 15))).status == 0
@@ -178,6 +191,16 @@ impl Machines {
     fn eventually(&self, line: &str) -> String {
         WAIT.until(line, || Some(self.run(line)).filter(|run| run.status == 0))
             .out
+    }
+
+    /// The machine that has the master.
+    #[track_caller]
+    fn master(&self) -> usize {
+        WAIT.until("a master", || {
+            let state = self.run("getSyncStateSet -b broker-a").out;
+            (0..self.ports.len())
+                .find(|machine| state.contains(&format!("#MasterAddr\t{}", self.broker(*machine))))
+        })
     }
 
     /// The bodies in a topic, each once, since a repeated send may be stored twice.

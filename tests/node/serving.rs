@@ -119,10 +119,7 @@ fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
     }
     machines.assert_has("T", &["first"]);
 
-    let state = machines.eventually("getSyncStateSet -b broker-a");
-    let is_master =
-        |machine: &usize| state.contains(&format!("#MasterAddr\t{}", machines.broker(*machine)));
-    let master = (0..3).find(is_master).unwrap_or_else(|| panic!("{state}"));
+    let master = machines.master();
     for slave in (0..3).filter(|machine| *machine != master) {
         machines.node(slave).kill();
     }

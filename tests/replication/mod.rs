@@ -4,7 +4,7 @@ mod deployed;
 pub(crate) mod elections;
 mod failover;
 mod kills;
-mod load;
+pub(crate) mod load;
 pub(crate) mod mistakes;
 mod partitions;
 mod quick_failover;

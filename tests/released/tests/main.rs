@@ -8,6 +8,7 @@ mod programs;
 mod replicas;
 mod servers;
 mod service;
+mod tls;
 
 /// This compiles with release 0.1.1.
 const _: fn(minimq_client::Delivery) -> bool =
