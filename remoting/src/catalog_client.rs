@@ -1,5 +1,6 @@
 //! Finds the leader of the name servers, and asks it about a cluster's catalog.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// For a change. The leader gives up earlier.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// When the answer to a read is this late, the client checks whether another name server leads.
+const LATE_AFTER: Duration = Duration::from_millis(100);
 
 /// How a [`CatalogClient`] reaches name servers.
 pub trait NameServers: Send + Sync {
@@ -71,7 +74,31 @@ pub struct CatalogClient {
     cluster: String,
     needs_access_control: bool,
     retry_time: Duration,
-    leader: Arc<Mutex<Option<String>>>,
+    leader: Arc<Mutex<Option<Leader>>>,
+}
+
+#[derive(Clone)]
+struct Leader {
+    address: String,
+    /// One name server may have several addresses.
+    id: Option<String>,
+}
+
+/// What a request is to the leader.
+#[derive(Clone, Copy)]
+enum Access {
+    /// The leader may hold it for this long. It can be repeated at another leader.
+    Read {
+        wait: Duration,
+    },
+    Change,
+}
+
+impl Access {
+    fn read(wait_ms: i64) -> Self {
+        let wait = Duration::from_millis(wait_ms.try_into().unwrap_or_default());
+        Self::Read { wait }
+    }
 }
 
 /// A catalog that is staged at the name servers, and that no reader sees yet.
@@ -113,7 +140,7 @@ impl CatalogClient {
         self.ask(
             request::READ_CATALOG,
             read.to_wire(),
-            read_timeout(read.wait_ms),
+            Access::read(read.wait_ms),
         )
         .await
     }
@@ -126,7 +153,7 @@ impl CatalogClient {
         self.ask(
             request::GET_CATALOG_STATUS,
             query.to_wire(),
-            read_timeout(query.wait_ms),
+            Access::read(query.wait_ms),
         )
         .await
     }
@@ -136,7 +163,7 @@ impl CatalogClient {
     /// # Errors
     /// [`Refusal`].
     pub async fn propose(&self, proposal: &Proposal) -> Result<Version, Refusal> {
-        self.ask(request::CHANGE_CATALOG, proposal.to_wire(), CHANGE_TIMEOUT)
+        self.ask(request::CHANGE_CATALOG, proposal.to_wire(), Access::Change)
             .await
     }
 
@@ -180,14 +207,14 @@ impl CatalogClient {
         staging.step = Some(step);
         let body = staging.to_wire();
         staging.entries.clear();
-        self.ask(request::STAGE_CATALOG, body, CHANGE_TIMEOUT).await
+        self.ask(request::STAGE_CATALOG, body, Access::Change).await
     }
 
     async fn ask<T: FromValue>(
         &self,
         code: i32,
         body: Vec<u8>,
-        timeout: Duration,
+        access: Access,
     ) -> Result<T, Refusal> {
         let mut header = CatalogHeader::default();
         header.cluster = &self.cluster;
@@ -195,7 +222,7 @@ impl CatalogClient {
         let request = Command::request_with(code, &header).with_body(body);
         let deadline = Instant::now() + self.retry_time;
         loop {
-            match self.ask_leader(&request, timeout).await {
+            match self.ask_leader(&request, access).await {
                 Err(Refusal {
                     reason: Reason::NoLeader | Reason::Busy,
                     ..
@@ -213,10 +240,10 @@ impl CatalogClient {
         }
     }
 
-    async fn ask_leader(&self, request: &Command, timeout: Duration) -> Result<Command, Refusal> {
+    async fn ask_leader(&self, request: &Command, access: Access) -> Result<Command, Refusal> {
         let last_leader = self.leader.lock().clone();
-        if let Some(address) = last_leader {
-            match self.call(&address, request.clone(), timeout).await {
+        if let Some(leader) = last_leader {
+            match self.call_leader(&leader, request.clone(), access).await {
                 Err(Refusal {
                     reason: Reason::NoLeader | Reason::Unsupported,
                     ..
@@ -224,45 +251,93 @@ impl CatalogClient {
                 outcome => return outcome,
             }
         }
-        let address = self.find_leader().await?;
-        *self.leader.lock() = Some(address.clone());
-        self.call(&address, request.clone(), timeout).await
+        let leader = self.find_leader().await?;
+        *self.leader.lock() = Some(leader.clone());
+        self.call_leader(&leader, request.clone(), access).await
     }
 
-    /// Asks all name servers at once, so that a silent one delays nothing, and also the leaders that they name.
-    async fn find_leader(&self) -> Result<String, Refusal> {
-        let ask = |address: String| async move {
+    /// A machine that has vanished closes no connection. So a read ends when the leader has a successor, without waiting for its timeout.
+    async fn call_leader(
+        &self,
+        leader: &Leader,
+        request: Command,
+        access: Access,
+    ) -> Result<Command, Refusal> {
+        let Access::Read { wait } = access else {
+            return self.call(&leader.address, request, CHANGE_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            answer = self.call(&leader.address, request, wait + READ_TIMEOUT) => answer,
+            successor = self.find_successor(leader, wait) => {
+                let remark = format!("{} leads the name servers in the place of {}", successor.address, leader.address);
+                *self.leader.lock() = Some(successor);
+                Err(Refusal::new(Reason::NoLeader, remark))
+            }
+        }
+    }
+
+    /// Returns when another name server leads. The first check comes when an answer that may take `wait` is late.
+    async fn find_successor(&self, leader: &Leader, wait: Duration) -> Leader {
+        tokio::time::sleep(wait + LATE_AFTER).await;
+        loop {
+            match self.find_leader().await {
+                Ok(found) if found.id != leader.id => return found,
+                _ => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    /// Asks all name servers at once, and also the leaders that they name. While one is silent, the followers are asked again,
+    /// because they may be electing its successor.
+    async fn find_leader(&self) -> Result<Leader, Refusal> {
+        let ask = |address: String, is_repeat: bool| async move {
+            if is_repeat {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
             let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
             let answer = self.call(&address, request, METADATA_TIMEOUT).await;
             (address, answer)
         };
-        let mut asked = self.servers.addresses();
-        let mut calls: FuturesUnordered<_> = asked.iter().cloned().map(ask).collect();
-        let (mut causes, mut has_member, mut has_outsider) = (Vec::new(), false, false);
-        while let Some((address, answer)) = calls.next().await {
-            match answer
+        let addresses = self.servers.addresses();
+        let mut silent: BTreeSet<String> = addresses.iter().cloned().collect();
+        let mut calls: FuturesUnordered<_> = addresses
+            .into_iter()
+            .map(|address| ask(address, false))
+            .collect();
+        let (mut causes, mut has_member, mut has_outsider) = (BTreeMap::new(), false, false);
+        while !silent.is_empty()
+            && let Some((address, answer)) = calls.next().await
+        {
+            let cause = match answer
                 .as_ref()
                 .map(Command::header::<GetMetaDataResponse<'_>>)
             {
-                Ok(Ok(metadata)) if metadata.is_leader => return Ok(address),
+                Ok(Ok(metadata)) if metadata.is_leader => {
+                    let id = metadata.controller_leader_id.map(String::from);
+                    return Ok(Leader { address, id });
+                }
                 Ok(Ok(metadata)) => {
                     has_member = true;
-                    causes.push(format!("{address} does not lead"));
-                    let named = metadata.controller_leader_address.map(String::from);
-                    if let Some(leader) = named.filter(|leader| !asked.contains(leader)) {
-                        asked.push(leader.clone());
-                        calls.push(ask(leader));
+                    if let Some(named) = metadata.controller_leader_address.map(String::from)
+                        && !causes.contains_key(&named)
+                        && silent.insert(named.clone())
+                    {
+                        calls.push(ask(named, false));
                     }
+                    calls.push(ask(address.clone(), true));
+                    format!("{address} does not lead")
                 }
-                Ok(Err(error)) => causes.push(format!("{address}: {error}")),
+                Ok(Err(error)) => format!("{address}: {error}"),
                 Err(refusal) => {
                     has_outsider |= refusal.reason == Reason::Unsupported;
-                    causes.push(refusal.remark.clone());
+                    refusal.remark.clone()
                 }
-            }
+            };
+            silent.remove(&address);
+            causes.insert(address, cause);
         }
-        causes.sort();
-        let causes = causes.join("; ");
+        let causes = Vec::from_iter(causes.into_values()).join("; ");
         if has_outsider && !has_member {
             return Err(Refusal::new(Reason::Unsupported, causes));
         }
@@ -293,7 +368,9 @@ impl CatalogClient {
             );
         }
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {
-            self.leader.lock().take_if(|leader| leader == address);
+            self.leader
+                .lock()
+                .take_if(|leader| leader.address == address);
         }
         Err(refusal)
     }
@@ -305,10 +382,6 @@ impl std::fmt::Debug for CatalogClient {
             .field("cluster", &self.cluster)
             .finish_non_exhaustive()
     }
-}
-
-fn read_timeout(wait_ms: i64) -> Duration {
-    READ_TIMEOUT + Duration::from_millis(wait_ms.try_into().unwrap_or_default())
 }
 
 /// For a request that may have arrived.

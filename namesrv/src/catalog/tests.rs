@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::GetMetaDataResponse;
 use minimq_protocol::internal::catalog::map::*;
 use minimq_remoting::CallError;
 use minimq_remoting::internal::{CatalogClient, NameServers};
@@ -356,5 +357,76 @@ async fn a_leader_without_access_control_keeps_a_protected_catalog_closed() {
             .unwrap_err(),
     ] {
         assert_eq!(refusal.reason, Reason::Unprotected);
+    }
+}
+
+/// The machine of the leader `n0` vanishes, and `n1` is elected a little later.
+struct Failover {
+    catalogs: Arc<LocalCatalogs>,
+    vanishes: Instant,
+    elected: Instant,
+}
+
+impl NameServers for Failover {
+    fn addresses(&self) -> Vec<String> {
+        vec!["n0".to_owned(), "n1".to_owned()]
+    }
+
+    fn call<'a>(
+        &'a self,
+        address: &'a str,
+        request: Command,
+        timeout: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, CallError>> + Send + 'a>> {
+        Box::pin(async move {
+            if address == "n0" && Instant::now() >= self.vanishes {
+                tokio::time::sleep(timeout).await;
+                let (peer, code) = (address.into(), request.code);
+                return Err(CallError::Timeout {
+                    peer,
+                    code,
+                    timeout,
+                });
+            }
+            if request.code != request::CONTROLLER_GET_METADATA_INFO {
+                return Ok(self.catalogs.answer(&request).await);
+            }
+            let leader = if Instant::now() < self.elected {
+                "n0"
+            } else {
+                "n1"
+            };
+            let metadata = GetMetaDataResponse {
+                controller_leader_id: Some(leader.into()),
+                controller_leader_address: Some(leader.into()),
+                is_leader: address == leader,
+                ..GetMetaDataResponse::default()
+            };
+            Ok(Command::response_to(&request, response::SUCCESS).with_header(&metadata))
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_does_not_wait_for_a_leader_that_has_vanished() {
+    for knows_old_leader in [false, true] {
+        let (catalogs, _) = start(Vec::new()).await;
+        let vanishes = Instant::now() + Duration::from_secs(1);
+        let elected = vanishes + Duration::from_millis(500);
+        let servers = Failover {
+            catalogs,
+            vanishes,
+            elected,
+        };
+        let client = CatalogClient::new(Arc::new(servers), "C");
+        if knows_old_leader {
+            client.read(&Read::default()).await.unwrap();
+        }
+        tokio::time::advance(vanishes - Instant::now()).await;
+        client.read(&Read::default()).await.unwrap();
+        assert!(
+            elected.elapsed() < Duration::from_millis(150),
+            "{knows_old_leader}"
+        );
     }
 }
