@@ -93,7 +93,7 @@ codes! {
         RESET_CONSUMER_OFFSET_IN_BROKER = 212, [], "–";
         ADJUST_CONSUMER_THREAD_POOL = 213, [], "–";
         WHO_CONSUME_THE_MESSAGE = 214, [], "–";
-        DELETE_TOPIC_IN_BROKER = 215, [Changes, Admin, Audited, RemovesMessages], "B: deletes a topic.";
+        DELETE_TOPIC_IN_BROKER = 215, [Changes, Admin, Audited, Forwarded, RemovesMessages], "B: deletes a topic.";
         DELETE_TOPIC_IN_NAMESRV = 216, [Changes], "N: deletes a topic.";
         GET_KVLIST_BY_NAMESPACE = 219, [], "N: all keys of a namespace.";
         RESET_CONSUMER_CLIENT_OFFSET = 220, [], "C: go on at these offsets.";
@@ -118,7 +118,7 @@ codes! {
         GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST = 313, [], "N: of those, the ones that are no unit topics.";
         CLONE_GROUP_OFFSET = 314, [Changes, Admin, Audited], "B: copies a group's offsets.";
         VIEW_BROKER_STATS_DATA = 315, [], "B: one statistics item.";
-        CLEAN_UNUSED_TOPIC = 316, [Changes, Admin, Audited], "B: deletes queues of unknown topics.";
+        CLEAN_UNUSED_TOPIC = 316, [Changes, Admin, Audited, Forwarded], "B: deletes queues of unknown topics.";
         GET_BROKER_CONSUME_STATS = 317, [], "B: progress of all groups.";
         UPDATE_NAMESRV_CONFIG = 318, [Changes], "N: changes settings at run time.";
         GET_NAMESRV_CONFIG = 319, [], "N: all settings.";

@@ -165,6 +165,30 @@ async fn no_send_fails_while_all_nodes_are_restarted_by_sigterm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_node_deletes_a_topic_and_the_audit_log_names_who_has_asked() {
+    let mut machines = Machines::three();
+    machines.ok("user create shop -p secret-of-shop -t Super");
+    let client = machines.client("shop", "secret-of-shop").await;
+    machines.ok("topic create Doomed");
+    // As the tools of RocketMQ 5 do, which ask every member. A new set has its first machine as master.
+    for machine in [2, 1, 0] {
+        let (admin, broker) = (client.admin(), machines.broker(machine));
+        admin
+            .delete_topic_at_broker(&broker, "Doomed")
+            .await
+            .unwrap();
+        WAIT.until("the topic is gone", || {
+            !machines.ok("topic list").contains("Doomed")
+        });
+    }
+    let is_deletion =
+        |line: &&str| line.contains("DELETE_TOPIC_IN_BROKER") && line.contains("shop");
+    WAIT.until("the audit lines", || {
+        machines.node(0).log().lines().filter(is_deletion).count() == 3
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn consumers_upload_filters_only_with_the_option() {
     let mut machines = Machines::new(1);
     let module = include_str!("../../src/demo/price.wat");

@@ -20,7 +20,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use crate::base::Refusal;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, Removal, success};
+use super::context::{Handled, PendingResponse, Removal, may_leave_to_master, success};
 use super::settings::SettingChange;
 
 /// How long a purge by time waits until the queues have the messages that were stored before it.
@@ -70,7 +70,7 @@ pub(crate) fn delete(
         // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,
         // so a slave only agrees. The remark and the kind of the refusal stay, for a client that has taken it for the master.
         let mut answer = not_master.to_answer(request.id());
-        if !at_all_sets && !*broker.master.watch_away().borrow() {
+        if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;
         }
         return Ok(answer.into());

@@ -351,6 +351,31 @@ async fn a_slave_agrees_to_the_deletion_of_a_topic_while_it_has_a_master() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_master_passes_a_deletion_on_or_refuses_it() {
+    let (_server, name_server) = NameServer::default().start();
+    let former = Harness::start(&[&name_server]).await;
+    let master = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    former.create_topic("T", 1).await;
+    has_all(&master, &former).await;
+    assert_eq!(elect(&master, false).await.code, 0);
+    in_sync(&master, 1).await;
+    let (later_client, _) = new_client();
+    for request in [
+        delete_topic("T"),
+        Command::request(request::CLEAN_UNUSED_TOPIC),
+    ] {
+        let refused = later_client.call(&former.addr, request.clone(), TIMEOUT);
+        assert_eq!(refused.await.unwrap().code, response::SYSTEM_ERROR);
+        let answer = former.call(request).await;
+        assert_eq!(answer.code, 0, "{}", answer.remark());
+        assert!(answer.ext.contains(FORWARDED));
+    }
+    assert!(!master.broker.topics.contains("T"));
+    former.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_master_passes_on_no_send_before_an_earlier_recall_is_answered() {
     let (_server, name_server) = NameServer::default().start();
     let former = Harness::start(&[&name_server]).await;

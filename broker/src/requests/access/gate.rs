@@ -3,10 +3,9 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{Ask, Right, Rights, asks_of, rights_in_fields};
+use minimq_common::acl::internal::{Ask, Rights, asks_of, rights_in_fields};
 use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller};
@@ -51,15 +50,8 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         body: &command.body,
         peer,
     };
-    if let Some((client, request)) = of_client(command) {
-        // The audit log must not show a refusal if the second check lets the request pass.
-        if control.allows(&control.sender_of(command, peer), Right::ADMIN) {
-            return check(broker, client, &request);
-        }
-        // A slave without an account has left the client's signature in place. Its word about the address does not count.
-        if request.ext.get(ACCESS_KEY) == command.ext.get(ACCESS_KEY) {
-            return check(broker, peer, &request);
-        }
+    if let Some((client, request)) = of_client(control, peer, command) {
+        return check(broker, client, &request);
     }
     // A proxy has no account, so its probes would fill the audit log.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {

@@ -10,7 +10,7 @@ use crate::base::Refusal;
 use crate::services::Broker;
 use crate::state::Change;
 
-use super::super::context::{Handled, success};
+use super::super::context::{Handled, may_leave_to_master, success};
 
 /// Code 306: deletes the files of queues whose messages are all deleted. Their offsets go on.
 pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
@@ -30,6 +30,9 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
     } else if broker.log.journal.is_source() {
+        if !may_leave_to_master(broker) {
+            broker.log.refuse_on_slave()?;
+        }
         // Its table may lag behind its log.
         return Ok(
             success(request).with_remark("a slave deletes the queues that its master deletes")

@@ -9,6 +9,7 @@ use minimq_remoting::Responder;
 
 use crate::config::BrokerConfig;
 
+use super::client_fields::of_client;
 use super::{Handled, RequestContext};
 
 /// Sends the answer to a request later. For an administrative change it also writes the audit line.
@@ -30,7 +31,13 @@ impl AuditedResponder {
 impl RequestContext<'_, '_> {
     pub(crate) fn later_audited(&mut self, request: &Command) -> AuditedResponder {
         let control = self.broker.access.as_ref().filter(|_| is_audited(request));
-        let mut change = control.map(|control| control.audit_change(request, self.session.peer));
+        let mut change =
+            control.map(
+                |control| match of_client(control, self.session.peer, request) {
+                    Some((client, request)) => control.audit_change(&request, client),
+                    None => control.audit_change(request, self.session.peer),
+                },
+            );
         if let Some(change) = &mut change {
             add_body(change, request);
         }

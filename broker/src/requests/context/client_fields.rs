@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use minimq_common::acl::AccessControl;
+use minimq_common::acl::internal::Right;
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::header::FOR_ACCOUNT;
@@ -50,7 +52,11 @@ pub(super) fn for_master(request: &Command, client: IpAddr, signing: Signing) ->
 }
 
 /// The client's address and request, if a slave has passed it on.
-pub(crate) fn of_client(passed: &Command) -> Option<(IpAddr, Command)> {
+pub(crate) fn of_client(
+    control: &AccessControl,
+    peer: IpAddr,
+    passed: &Command,
+) -> Option<(IpAddr, Command)> {
     let client = passed.ext.get(CLIENT_ADDRESS)?.parse().ok()?;
     let mut request = passed.clone();
     request.ext.remove(CLIENT_ADDRESS);
@@ -61,5 +67,10 @@ pub(crate) fn of_client(passed: &Command) -> Option<(IpAddr, Command)> {
             request.ext.push(own, value);
         }
     }
-    Some((client, request))
+    // The audit log must not show a refusal if the second check lets the request pass.
+    if control.allows(&control.sender_of(passed, peer), Right::ADMIN) {
+        return Some((client, request));
+    }
+    // A slave without an account has left the client's signature in place. Its word about the address does not count.
+    (request.ext.get(ACCESS_KEY) == passed.ext.get(ACCESS_KEY)).then_some((peer, request))
 }

@@ -106,6 +106,14 @@ impl Forwarded {
     }
 }
 
+/// Whether a slave may answer a deletion with success and leave it to its master, for tools that ask every member of a set. It
+/// must not if the sender may take it for the master, and so asks nobody else.
+pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
+    !broker.role.is_elected()
+        && broker.forwarding.open_since().is_none()
+        && !*broker.master.watch_away().borrow()
+}
+
 /// Whether this is a slave whose elected master takes its requests, or is expected to soon.
 fn is_elected_slave(broker: &Broker) -> bool {
     broker.config.get().is_slave()
