@@ -99,6 +99,55 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
     Err(ErrorKind::WouldBlock.into())
 }
 
+/// Reads from the disk itself, whatever the page cache has. Returns fewer bytes only at the end of the file. `None`: the system or
+/// the file system cannot do that. `F_NOCACHE` of macOS would not help, because it still serves the pages that are cached.
+pub fn read_uncached(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+    on_linux!({
+        use rustix::fs::{Mode, OFlags, open};
+        // The flag would apply to all users of this descriptor, so the file is opened again. That also works if it is deleted.
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
+        let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+        match open(path, flags, Mode::empty())
+            .map(|direct| read_aligned(&direct.into(), buffer, offset))
+        {
+            Err(_) => Ok(None),
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => Ok(None),
+            Ok(read) => read.map(Some),
+        }
+    });
+    Ok(None)
+}
+
+/// `O_DIRECT` needs an offset, a length and an address in memory that are multiples of the disk's block size.
+#[cfg(target_os = "linux")]
+fn read_aligned(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    const BLOCK: usize = 4096;
+    let skipped = (offset % BLOCK as u64) as usize;
+    let len = (skipped + buffer.len()).next_multiple_of(BLOCK);
+    let mut memory = vec![0_u8; len + BLOCK];
+    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK;
+    let blocks = &mut memory[start..start + len];
+    let mut filled = 0;
+    while filled < len && filled.is_multiple_of(BLOCK) {
+        let at = offset - skipped as u64 + filled as u64;
+        match rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut blocks[filled..], at))? {
+            0 => break,
+            read => filled += read,
+        }
+    }
+    let count = filled.saturating_sub(skipped).min(buffer.len());
+    buffer[..count].copy_from_slice(&blocks[skipped..skipped + count]);
+    Ok(count)
+}
+
+/// Whether the disk is full, or a quota is used up.
+pub fn lacks_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
+}
+
 /// Doubles how far Linux reads ahead in this file. It is only a hint, so a failure is ignored.
 pub fn expect_sequential_reads(file: &File) {
     on_linux!({

@@ -1,6 +1,8 @@
 //! Checks the whole log piece by piece, again and again, and compares queues and index with it. So damage is found while another broker
 //! still has a copy, and also where no reader would notice it: in a tag hash, a due time or the index.
 //!
+//! The log is read past the page cache, which would hide damage on the disk until the next reboot.
+//!
 //! Not here: the pace, which the broker sets.
 
 use std::collections::BTreeMap;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 
 use minimq_protocol::message::RecordRef;
 
+use crate::commit_log::file::ReadFrom;
 use crate::consume_queue::{Blocking, ConsumeQueue, QueueEntry};
 use crate::counters::add;
 use crate::dispatch_record::DispatchRecord;
@@ -101,7 +104,7 @@ impl ScrubPass {
             Vec::new(),
         );
         let mut corrected = Ok(());
-        self.rest.start = check_log(store, from..until, &mut |record| {
+        self.rest.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
             if Some(record.physical_offset) < indexed {
                 Key::collect(&record, &mut keys);

@@ -737,6 +737,17 @@ async fn a_consumer_waits_for_a_recent_record_that_is_missing_in_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_check_the_recent_records_that_they_serve() {
+    let set = Set::start().await;
+    for (broker, place) in [&set.master, &set.slave].into_iter().zip(&set.places) {
+        overwrite(broker.folder.path(), place.start + BODY, b"?");
+        assert_eq!(consume(broker).await, ALL);
+    }
+    set.slave.stop().await;
+    set.master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_names_a_log_file_that_was_deleted_while_the_broker_runs() {
     let set = Set::start().await;
     std::fs::remove_file(log_file(set.slave.folder.path(), 0)).unwrap();

@@ -15,6 +15,13 @@ use crate::region::Region;
 /// If a part of a file cannot be read, blocks of this size are skipped.
 const SALVAGE_BLOCK: usize = 4096;
 
+/// Where the bytes of a file come from. The page cache may have sound bytes that the disk has lost, and the reverse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadFrom {
+    Cache,
+    Disk,
+}
+
 /// A file of the log: its offset, its descriptor and, for recent messages, its mapping.
 pub(crate) struct LogFile {
     /// Offset of its first byte in the log.
@@ -28,6 +35,7 @@ pub(crate) struct LogFile {
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
     advised: Once,
+    read_from: ReadFrom,
 }
 
 impl LogFile {
@@ -40,6 +48,20 @@ impl LogFile {
             region: RwLock::new(None),
             zeroed_to: AtomicI64::new(base),
             advised: Once::new(),
+            read_from: ReadFrom::Cache,
+        }
+    }
+
+    /// Another handle of this file, only for reading.
+    pub(crate) fn for_reading(&self, read_from: ReadFrom) -> Self {
+        Self {
+            read_from,
+            ..Self::new(
+                self.base,
+                self.size,
+                self.path.clone(),
+                Arc::clone(&self.file),
+            )
         }
     }
 
@@ -106,7 +128,10 @@ impl LogFile {
 
     /// Reads from log offset `at`. Returns fewer bytes only at the end of the file.
     pub(crate) fn read(&self, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read_at(buffer, self.within(at))
+        match self.read_from {
+            ReadFrom::Cache => self.file.read_at(buffer, self.within(at)),
+            ReadFrom::Disk => self.file.read_at_uncached(buffer, self.within(at)),
+        }
     }
 
     /// As [`LogFile::read`], but returns zeros for blocks that cannot be read and for the missing end of a file that

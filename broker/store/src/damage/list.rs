@@ -201,6 +201,11 @@ impl DamageList {
         self.readers_wait.store(true, Ordering::Relaxed);
     }
 
+    /// Whether another member of the set may have a copy of a damaged record.
+    pub(crate) fn do_readers_wait(&self) -> bool {
+        self.readers_wait.load(Ordering::Relaxed)
+    }
+
     /// A reader has found no sound record at `at`. Fails if the reader has to wait for it.
     pub(crate) fn report(&self, at: i64) -> Result<(), StoreError> {
         if self.state_at(PhysicalOffset(at)).is_none() {
@@ -209,7 +214,7 @@ impl DamageList {
                 reports.insert(at);
             }
         }
-        if !self.readers_wait.load(Ordering::Relaxed) {
+        if !self.do_readers_wait() {
             return Ok(());
         }
         let reason = format!(

@@ -193,6 +193,15 @@ pub trait DiskFile: Debug + Send + Sync {
     /// The system's.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// As [`DiskFile::read_at`], but past the page cache where the system can do that.
+    ///
+    /// # Errors
+    /// The system's.
+    #[doc(hidden)]
+    fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buffer, offset)
+    }
+
     /// Lets the system read further ahead when it notices that the file is read in order.
     #[doc(hidden)]
     fn expect_sequential_reads(&self) {}

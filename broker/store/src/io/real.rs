@@ -227,6 +227,17 @@ impl DiskFile for RealFile {
         system::read_without_waiting(&self.0, buffer, offset)
     }
 
+    fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        if let Some(len) = system::read_uncached(&self.0, buffer, offset)? {
+            return Ok(len);
+        }
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
+            tracing::info!("the commit log cannot be read with O_DIRECT here: the scrub checks the disk only for files that are not in the page cache");
+        });
+        self.read_at(buffer, offset)
+    }
+
     fn expect_sequential_reads(&self) {
         system::expect_sequential_reads(&self.0);
     }
@@ -266,6 +277,26 @@ impl DiskFile for RealFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_read_past_the_page_cache_has_the_same_bytes_at_any_offset() {
+        let content = Vec::from_iter((0..10_000_u32).map(|at| (at % 251) as u8));
+        let file = RealFile(tempfile::tempfile().unwrap());
+        file.write_all_at(&content, 0).unwrap();
+        for (at, len) in [
+            (0, 4096),
+            (1, 4096),
+            (4095, 2),
+            (8000, 5000),
+            (10_000, 1),
+            (10_001, 1),
+        ] {
+            let mut buffer = vec![0; len];
+            let read = file.read_at_uncached(&mut buffer, at as u64).unwrap();
+            let expected = content.get(at..content.len().min(at + len));
+            assert_eq!(&buffer[..read], expected.unwrap_or_default(), "{at}");
+        }
+    }
 
     /// At the end of a file the system returns the same 0 that Linux 5.9 and 5.10 may return anywhere.
     #[test]

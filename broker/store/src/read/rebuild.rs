@@ -15,6 +15,7 @@ use minimq_protocol::name::SCHEDULE_TOPIC;
 
 use super::Reader;
 use super::record::claimed_len;
+use crate::commit_log::file::ReadFrom;
 use crate::commit_log::scanner::read_i32;
 use crate::consume_queue::ext::is_address;
 use crate::consume_queue::{Blocking, ConsumeQueue, QueueEntry, ReadError};
@@ -375,6 +376,7 @@ impl Reader {
                 &self.damage,
                 &self.queues,
                 piece,
+                ReadFrom::Cache,
                 &mut |record| {
                     if (record.topic(), record.queue_id()) != (queue.topic(), queue.queue_id()) {
                         return Ok(());

@@ -54,8 +54,7 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
         .then_some(len)
 }
 
-/// Checks a record that was read from a file. Recovery only checks the end of the log, but disks can lose data
-/// anywhere. Compared with reading the file this costs little. Records that are still in memory need no check.
+/// Checks a record. Recovery only checks the end of the log, but disks can lose data anywhere.
 fn is_whole(bytes: &[u8], at: i64) -> bool {
     match fault_of(bytes, at) {
         None => true,
@@ -74,17 +73,20 @@ impl Reader {
         len: usize,
         blocking: Blocking,
     ) -> Result<Span, ReadError> {
-        let place = PhysicalOffset(at);
-        let bytes = match self.log.hot_span(place) {
+        let bytes = match self.log.hot_span(PhysicalOffset(at)) {
             Some(bytes) => bytes,
-            None => self.pool.filled(len, |buffer| {
-                let read = self
-                    .log
-                    .read_cold(place, buffer, blocking == Blocking::Allowed)?;
-                read.ok_or(ReadError::WouldBlock)
-            })?,
+            None => self.read_file(at, len, blocking)?,
         };
         Ok(Span { at, bytes })
+    }
+
+    fn read_file(&self, at: i64, len: usize, blocking: Blocking) -> Result<Bytes, ReadError> {
+        self.pool.filled(len, |buffer| {
+            let read =
+                self.log
+                    .read_cold(PhysicalOffset(at), buffer, blocking == Blocking::Allowed)?;
+            read.ok_or(ReadError::WouldBlock)
+        })
     }
 
     /// As [`Reader::span_at`], for the record of a queue. Records that follow it without a gap are read with it. If they
@@ -138,12 +140,13 @@ impl Reader {
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
-        match self.damage.state_at(PhysicalOffset(at)) {
-            None => {}
-            // It is read again and checked, because a read error may have passed.
-            Some(DamageState::Waiting) if !hot => {}
+        let needs_check = match self.damage.state_at(PhysicalOffset(at)) {
+            // A checksum costs little beside a read of the file, or beside replication.
+            None => !hot || self.damage.do_readers_wait(),
+            // A read error may have passed, or only the disk has lost what the page cache still has.
+            Some(DamageState::Waiting) => true,
             Some(_) => return Ok(None),
-        }
+        };
         if !span.contains(at, len) {
             // The length may come from a damaged entry, so it must be limited before memory is allocated.
             let room = self.log.next_file_start(PhysicalOffset(at)).get() - at;
@@ -158,7 +161,15 @@ impl Reader {
         if claimed_len(&bytes, at) != Some(len) {
             return Ok(None);
         }
-        Ok((hot || is_whole(&bytes, at)).then_some(bytes))
+        if !needs_check || is_whole(&bytes, at) {
+            return Ok(Some(bytes));
+        }
+        if !hot {
+            return Ok(None);
+        }
+        // On some file systems the mapping is a private copy, which no repair reaches.
+        let bytes = self.read_file(at, len, blocking)?;
+        Ok(fault_of(&bytes, at).is_none().then_some(bytes))
     }
 
     /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.

@@ -9,6 +9,7 @@ use minimq_protocol::message::{RecordRef, VerifyBody};
 
 use super::sound::Search;
 use crate::commit_log::CommitLog;
+use crate::commit_log::file::{LogFile, ReadFrom};
 use crate::commit_log::scanner::{LONGEST_RECORD, LogScanner, Step};
 use crate::consume_queue::ConsumeQueues;
 use crate::damage::list::{DamageState, DamagedPart};
@@ -23,6 +24,7 @@ use crate::store::Store;
 pub(crate) fn check_log(
     store: &Store,
     range: Range<i64>,
+    read_from: ReadFrom,
     visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<i64, StoreError> {
     check_records(
@@ -30,6 +32,7 @@ pub(crate) fn check_log(
         store.log_store().damage(),
         store.queues(),
         range,
+        read_from,
         visit,
     )
 }
@@ -40,10 +43,11 @@ pub(crate) fn check_records(
     damage: &DamageList,
     queues: &ConsumeQueues,
     range: Range<i64>,
+    read_from: ReadFrom,
     visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<i64, StoreError> {
     let end = log.max_offset().get();
-    let files = Arc::new(log.files_in(range.start, end));
+    let files = for_reading(&log.files_in(range.start, end), read_from);
     let from = range.start.max(log.min_offset().get());
     let mut scanner = LogScanner::over_files(Arc::clone(&files), from, VerifyBody::Crc);
     while scanner.position() < range.end.min(end) {
@@ -85,6 +89,15 @@ pub(crate) fn check_records(
     Ok(scanner.position())
 }
 
+fn for_reading(files: &[Arc<LogFile>], read_from: ReadFrom) -> Arc<Vec<Arc<LogFile>>> {
+    Arc::new(
+        files
+            .iter()
+            .map(|file| Arc::new(file.for_reading(read_from)))
+            .collect(),
+    )
+}
+
 /// Lists the damage in a range that may begin anywhere.
 ///
 /// # Errors
@@ -104,7 +117,10 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
             return Ok(());
         }
     }
-    check_log(store, file_start..range.end, &mut |_| Ok(())).map(drop)
+    check_log(store, file_start..range.end, ReadFrom::Cache, &mut |_| {
+        Ok(())
+    })
+    .map(drop)
 }
 
 /// Checks the log where readers have found no sound record.
@@ -115,7 +131,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
     let mut checked = 0;
     for at in store.log_store().damage().take_reports() {
         let from = checked.max(at - at % store.log().file_size());
-        checked = check_log(store, from..at + 1, &mut |_| Ok(()))?;
+        checked = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
     }
     // The reader may have kept a block that it read just before a repair.
     store.reader().forget_blocks();
@@ -142,7 +158,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     patch.write_to(&files)?;
     store.reader().forget_blocks();
     if part.state == DamageState::Waiting {
-        let mut search = Search::new(&Arc::new(files));
+        let mut search = Search::new(&for_reading(&files, ReadFrom::Disk));
         if search.break_of_chain(place.clone())?.is_some() {
             let reason = format!(
                 "a copy was written at offset {}, but cannot be read back: check the disk",
