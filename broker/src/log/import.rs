@@ -45,7 +45,7 @@ pub(crate) fn take_files(
             continue;
         }
         let path = exports.path(name);
-        if has_journal && !replaces_table(name, &path, exports, keys) {
+        if has_journal && !replaces_table(name, &path, journal.log(), keys) {
             continue;
         }
         let content = || {
@@ -104,13 +104,10 @@ fn list_changes(place: &str, before: &Value, after: &Value, changes: &mut Vec<St
 }
 
 /// Whether a file that somebody else has written counts for more than the journal. Logs what becomes of it.
-fn replaces_table(name: &str, path: &Path, exports: &Exports, keys: &BrokerConfig) -> bool {
-    let is_elected = keys.store.enable_controller_mode;
-    let is_slave = keys.is_slave() && !is_elected && exports.has_list();
-    let Some(why) = damage(name, path)
-        .or_else(|| is_slave.then(|| "a slave has the tables of its master".to_owned()))
+fn replaces_table(name: &str, path: &Path, log: &StoreLog, keys: &BrokerConfig) -> bool {
+    let Some(why) = damage(name, path).or_else(|| why_no_edits(log, keys).map(str::to_owned))
     else {
-        let unless = if is_elected {
+        let unless = if keys.store.enable_controller_mode {
             ", unless this broker becomes a slave"
         } else {
             ""
@@ -122,6 +119,19 @@ fn replaces_table(name: &str, path: &Path, exports: &Exports, keys: &BrokerConfi
     let _ = std::fs::copy(path, &aside);
     tracing::error!(path = %path.display(), "the file is not used ({why}): the table comes from the journal, and the file is kept as {}", aside.display());
     false
+}
+
+/// Why this broker takes no edited file.
+fn why_no_edits(log: &StoreLog, keys: &BrokerConfig) -> Option<&'static str> {
+    if keys.store.enable_controller_mode {
+        // Damage looks like an edit, and would replace the sound tables of all members if this one were elected.
+        (log.has_epochs() && log.exports.has_sums()).then_some(
+            "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
+        )
+    } else {
+        (keys.is_slave() && log.exports.has_list())
+            .then_some("a slave has the tables of its master")
+    }
 }
 
 /// Why a file that is there is not valid. Its backup is older than the journal.

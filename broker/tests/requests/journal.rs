@@ -451,6 +451,66 @@ async fn a_slave_keeps_the_tables_of_its_master_when_its_file_was_edited() {
     slave.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_a_set_with_elections_takes_no_damaged_export_for_an_edit() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    master.create_topic("T", 1).await;
+    done(&master, commit("G", "T", 123)).await;
+    let offset = |broker: &Harness| broker.broker.offsets.get("G", "T", 0);
+    until_async("the offset", async || offset(&slave) == Some(123)).await;
+    master.stop().await;
+    let member = slave.restart_as(&["enableControllerMode=true"]).await;
+    let flip = |config: &std::path::Path| {
+        let path = config.join("consumerOffset.json");
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert!(text.contains(":123"), "{text}");
+        std::fs::write(path, text.replace(":123", ":323")).unwrap();
+    };
+    let member = member.restart_after(flip).await;
+    assert_eq!(offset(&member), Some(123));
+    let aside = "store/config/consumerOffset.json.refused";
+    assert!(member.folder.path().join(aside).exists());
+    member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_deletion_in_the_list_of_queues_neither_hides_nor_revives_messages() {
+    let mut broker = Harness::start(&[]).await;
+    for topic in ["T0", "T1", "Gone"] {
+        broker.create_topic(topic, 1).await;
+        broker.send(topic, &[], "old").await;
+        broker.send(topic, &[], "older").await;
+    }
+    done(&broker, delete_topic("T0")).await;
+    done(&broker, delete_topic("Gone")).await;
+    broker.create_topic("T0", 1).await;
+    broker.send("T0", &[], "new").await;
+    for (intact, corrupt) in [
+        ("T0\tdeleted\t", "T0\tdeleted\t9"),
+        ("T0\tdeleted\t", "T0\tdeleted\t1\t"),
+        ("T0\tdeleted", "T1\tdeleted"),
+        ("T0\tdeleted", "T0\tdeletee"),
+        ("Gone\tdeleted\t", "Gone\tdeleted\t1\t"),
+    ] {
+        let damage = |config: &std::path::Path| {
+            let path = config.with_file_name("queues");
+            let text = std::fs::read_to_string(&path).unwrap();
+            assert!(text.contains(intact), "{text}");
+            std::fs::write(path, text.replace(intact, corrupt)).unwrap();
+        };
+        broker = broker.restart_after(damage).await;
+        assert_eq!(texts(&broker, "T0").await, ["new"], "{corrupt}");
+        assert_eq!(texts(&broker, "T1").await, ["old", "older"], "{corrupt}");
+        let log_store = broker.broker.store.log_store();
+        let next = ["T0", "Gone"].map(|topic| log_store.next_queue_offset(topic, 0).get());
+        assert_eq!(next, [1, 0], "{corrupt}");
+        assert!(broker.broker.store.queues().of_topic("Gone").is_empty());
+    }
+    broker.stop().await;
+}
+
 #[tokio::test]
 async fn offsets_are_exported_when_their_period_has_passed() {
     let broker = Harness::start(&["flushConsumerOffsetInterval=3600000"]).await;

@@ -63,6 +63,14 @@ impl Exports {
         self.sums.lock().is_some()
     }
 
+    /// Whether the list has checksums, so that the journal had all that the files had. See [`Exports::release`].
+    pub(crate) fn has_sums(&self) -> bool {
+        let sums = self.sums.lock();
+        sums.iter()
+            .flat_map(Sums::values)
+            .any(|known| !known.is_empty())
+    }
+
     /// Whether somebody else has written the file. A missing file is not foreign.
     pub(crate) fn is_foreign(&self, name: &str) -> Result<bool, AtomicFileError> {
         let sums = self.sums.lock();

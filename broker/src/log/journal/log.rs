@@ -173,6 +173,12 @@ impl StoreLog {
         )
     }
 
+    /// Whether the log was written in a set, and RocketMQ has not used the store since.
+    pub(crate) fn has_epochs(&self) -> bool {
+        let part = self.store.log_store().epochs();
+        part.is_some_and(|part| !part.epochs.is_empty())
+    }
+
     /// Whether the master that wrote the end of the log also wrote what is at this offset.
     pub(crate) fn is_in_last_epoch(&self, at: i64) -> bool {
         let part = self.store.log_store().epochs();

@@ -20,6 +20,8 @@ pub(crate) struct Deletions {
     deleted: DeletedTopics,
     /// Topics whose queues are built again from the whole log.
     remade: RemadeTopics,
+    /// Any topic may have a deletion that is not listed.
+    is_incomplete: bool,
     /// All records below this offset had entries in their queues once.
     entered: i64,
     by_others: ByOthers,
@@ -57,6 +59,7 @@ impl Deletions {
         Self {
             deleted: queue_list.deleted().clone(),
             remade: queue_list.remade().clone(),
+            is_incomplete: queue_list.lacks_deletions,
             entered: flushed.min(entered.unwrap_or(0)),
             by_others: ByOthers::AllBut(known),
         }
@@ -86,14 +89,13 @@ impl Deletions {
         let deleted_below = self.deleted.get(topic);
         deleted_below.is_some_and(|below| at < *below)
             || (at + record.size() as i64 <= self.entered
-                && !self.is_remade(topic)
+                && !self.remade.contains(topic)
                 && self.by_others.has(topic, record.queue_id()))
     }
 
-    /// Whether the queues of a topic are built again. They may then contain messages from before and after its
-    /// deletion.
-    pub(crate) fn is_remade(&self, topic: &str) -> bool {
-        self.remade.contains(topic)
+    /// Whether the records of a topic that are not ignored may be from before and after its deletion.
+    pub(crate) fn may_span_deletion(&self, topic: &str) -> bool {
+        self.is_incomplete || self.remade.contains(topic)
     }
 }
 

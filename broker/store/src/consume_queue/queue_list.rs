@@ -10,11 +10,14 @@
 //!   a record that ends there has deleted the topic, a fourth field has the offset of the deletion before, or 0.
 //! * Topic, `deleting`, offset. A deletion began when the log ended there: messages below are of the deleted topic, those
 //!   from there on of it or of a new one. It stands there before the numbers begin at 0, and `deleted` takes its place.
-//! * `sum` and a checksum. The file counts even if that is wrong, because deleted topics would otherwise return.
+//! * `sum` and a checksum. If that is wrong, the deletions come from the journal. Without a journal the file counts all the same,
+//!   because deleted topics would otherwise return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::correct::{End, Extent};
 use super::queue::ConsumeQueue;
@@ -73,6 +76,8 @@ pub(super) struct QueueList {
     cut: Option<i64>,
     /// The file has a deletion that this start has undone.
     is_file_outdated: bool,
+    /// The file was corrupt, so any topic may have a deletion that only the journal knows.
+    pub(super) lacks_deletions: bool,
 }
 
 /// Deleted topics whose queues a start did not restore, because it cannot be known which messages belong to the
@@ -93,6 +98,7 @@ impl QueueList {
             remade: RemadeTopics::new(),
             cut: None,
             is_file_outdated: false,
+            lacks_deletions: false,
         }
     }
 
@@ -107,12 +113,27 @@ impl QueueList {
             return Ok(false);
         };
         let (lines, sum) = split_sum(&text);
+        self.take_in(lines, &has_entries);
         if sum == Sum::Wrong {
             self.faults += 1;
-            tracing::error!(path = %self.path.display(), "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is back");
+            let path = self.path.display();
+            if has_entries(JOURNAL_TOPIC, 0) {
+                tracing::error!(%path, "the list of queues is damaged or was edited: its deleted topics are taken from the journal");
+                self.leave_deletions_to_journal();
+            } else {
+                tracing::error!(%path, "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is back");
+            }
         }
-        self.take_in(lines, has_entries);
         Ok(true)
+    }
+
+    /// A wrong name or offset would hide messages. So the queues of these topics are rebuilt from the whole log. The journal has
+    /// all deletions, and applies them again before the broker serves.
+    fn leave_deletions_to_journal(&mut self) {
+        self.remade
+            .extend(std::mem::take(&mut self.deleted).into_keys());
+        self.undone_to.clear();
+        self.lacks_deletions = true;
     }
 
     /// Takes over the content of the file, see [`QueueList::read`].

@@ -136,7 +136,7 @@ impl Derived for DerivedData<'_> {
         let (deletions, log_min) = (&self.deletions, self.log_min);
         // If the log has no message of a queue, the queue can start again without a loss. If the deletion of a topic
         // was interrupted, its new queue may have started with messages from before the deletion.
-        let restart_below = |topic: &str| match deletions.is_remade(topic) {
+        let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,
         };
