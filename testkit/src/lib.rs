@@ -8,6 +8,7 @@
 //! | finding lost and reordered messages | [`Ledger`] |
 //! | a role as a process, which can be killed | [`Program`] |
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
+//! | a disk that can be filled | [`Mount`] |
 //! | waiting for a condition | [`wait`] |
 //! | a port that stays free while its role is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
@@ -25,6 +26,7 @@ pub mod layers;
 mod ledger;
 mod local;
 mod local_cluster;
+mod mount;
 pub mod ports;
 mod program;
 mod random;
@@ -36,6 +38,7 @@ pub use keys::{Keys, ON_A_FULL_DISK};
 pub use ledger::Ledger;
 pub use local::{LocalBroker, name_server, name_server_with_silence};
 pub use local_cluster::LocalCluster;
+pub use mount::Mount;
 pub use program::Program;
 pub use random::Random;
 pub use rustix::process::Signal;

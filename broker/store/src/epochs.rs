@@ -31,7 +31,7 @@ use crate::checkpoint::CheckpointContent;
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
+use crate::small_file::{Sum, read_text, replace_file, reserve_room, split_sum, with_sum};
 
 /// Most epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
@@ -39,6 +39,9 @@ pub const MOST_EPOCHS: usize = 1024;
 /// A promotion continues with the next multiple of this number. An old master that does not know of the promotion adds 1 at each
 /// start, so its epochs stay below those of the new master.
 const PER_PROMOTION: i64 = 1 << 20;
+
+/// Room is kept for the file to grow by so many bytes, which is about twenty epochs.
+const GROWTH: usize = 1024;
 
 /// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cost none.
 const SYNCED: &str = "synced";
@@ -325,6 +328,23 @@ impl Epochs {
         self.content.lock().clone()
     }
 
+    /// See [`EpochsContent::note_shown`]. A full disk must not stop the start, so the file may get it only with the next change.
+    pub(crate) fn note_shown(
+        &self,
+        shown: PhysicalOffset,
+        end: PhysicalOffset,
+    ) -> Result<(), StoreError> {
+        match self.update(|content| content.note_shown(shown, end)) {
+            Err(error) if error.lacks_space() => {
+                if let Some(content) = &mut *self.content.lock() {
+                    content.note_shown(shown, end);
+                }
+                Ok(())
+            }
+            noted => noted,
+        }
+    }
+
     /// Changes the file, or creates it. The change is on disk when this returns; after an error nothing has changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
@@ -333,7 +353,10 @@ impl Epochs {
         });
         change(&mut new);
         new.boot.clone_from(&self.boot);
-        replace_file(&*self.disk, &self.path, new.to_text().as_bytes())?;
+        let text = new.to_text();
+        replace_file(&*self.disk, &self.path, text.as_bytes())?;
+        // On a full disk a slave must still follow a new master, whose next snapshot lets it delete old log files.
+        reserve_room(&*self.disk, &self.path, text.len() + GROWTH);
         *self.content.lock() = Some(new);
         Ok(())
     }

@@ -82,6 +82,11 @@ impl StoreError {
         }
     }
 
+    /// Whether the disk is full, or a quota is used up.
+    pub(crate) fn lacks_space(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if minimq_common::system::lacks_space(source))
+    }
+
     /// An [`StoreError::Io`].
     pub fn io(path: impl AsRef<Path>, operation: &'static str, source: io::Error) -> Self {
         Self::Io {

@@ -1,7 +1,9 @@
 //! The small files in the store's root folder, which are read and replaced as a whole.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use minimq_common::system::lacks_space;
 
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
@@ -53,17 +55,37 @@ pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Replaces a small file. After a crash, either the old or the new content is there.
+/// Replaces a small file. After a crash, either the old or the new content is there. A full disk is no error if the file has this
+/// content already.
 pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let temporary = path.with_extension("tmp");
+    let temporary = temporary_of(path);
     let folder = path.parent().unwrap_or(Path::new("."));
-    (|| {
+    let replace = || {
         let file = disk.create(&temporary)?;
-        file.set_len(0)?;
+        // In this order, the write uses the blocks of `reserve_room`.
         file.write_all_at(content, 0)?;
+        file.set_len(content.len() as u64)?;
         file.sync_data()?;
-        disk.rename(&temporary, path)?;
-        disk.sync_folder(folder)
-    })()
+        disk.rename(&temporary, path)
+    };
+    let has_content = || {
+        disk.open(path)
+            .and_then(|file| read_all(&file))
+            .is_ok_and(|bytes| bytes == content)
+    };
+    match replace() {
+        Err(error) if !(lacks_space(&error) && has_content()) => Err(error),
+        _ => disk.sync_folder(folder),
+    }
     .map_err(|error| StoreError::io(path, "replace", error))
+}
+
+/// Keeps room for the next [`replace_file`] with up to `len` bytes, if the disk has that room now.
+pub(crate) fn reserve_room(disk: &dyn Disk, path: &Path, len: usize) {
+    let temporary = disk.create(&temporary_of(path));
+    let _ = temporary.and_then(|file| file.allocate(0, len as u64));
+}
+
+fn temporary_of(path: &Path) -> PathBuf {
+    path.with_extension("tmp")
 }

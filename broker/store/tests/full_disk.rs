@@ -4,72 +4,53 @@
 //! As root, this uses real file systems: tmpfs, and ext4 and btrfs in a file if their tools are installed. Otherwise it
 //! uses the simulated disk.
 
+use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
+use minimq_store::internal::{
+    Patch, ScrubPass, disk_after_kill, disk_without_threads, do_background_work, repair, salvage,
+};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
+use minimq_testkit::Mount;
 
-use crate::support::store::WAIT;
+use crate::support::store::{WAIT, append, bodies, dispatched};
 use crate::support::{message, small_config};
 
 const MIB: u64 = 1 << 20;
 
-/// A mounted file system; unmounted when dropped.
-struct Mount(tempfile::TempDir);
-
-impl Drop for Mount {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
-    }
+fn ext4(image: &Path) -> Option<Mount> {
+    mount_image(image, 64 * MIB, &["mkfs.ext4", "-q", "-F"], "loop")
 }
 
-impl Mount {
-    fn new(arguments: &[&str]) -> Option<Self> {
-        let folder = tempfile::tempdir().unwrap();
-        let mount = Command::new("mount")
-            .args(arguments)
-            .arg(folder.path())
-            .output()
-            .ok()?;
-        mount.status.success().then(|| Self(folder))
-    }
+/// The test deletes four log files and needs a fifth, and the room that btrfs leaves for them varies by several files.
+/// btrfs frees the blocks of a deleted file when it commits, by default only every 30 s.
+fn btrfs(image: &Path) -> Option<Mount> {
+    mount_image(
+        image,
+        128 * MIB,
+        &["mkfs.btrfs", "-q", "--mixed"],
+        "loop,commit=1",
+    )
+}
 
-    fn tmpfs() -> Option<Self> {
-        Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
+/// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
+fn mount_image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Mount> {
+    std::fs::File::create(image).unwrap().set_len(size).unwrap();
+    let made = Command::new(make[0])
+        .args(&make[1..])
+        .arg(image)
+        .output()
+        .ok()?;
+    if !made.status.success() {
+        return None;
     }
-
-    fn ext4(image: &Path) -> Option<Self> {
-        Self::image(image, 64 * MIB, &["mkfs.ext4", "-q", "-F"], "loop")
-    }
-
-    /// The test deletes four log files and needs a fifth, and the room that btrfs leaves for them varies by several files.
-    /// btrfs frees the blocks of a deleted file when it commits, by default only every 30 s.
-    fn btrfs(image: &Path) -> Option<Self> {
-        Self::image(
-            image,
-            128 * MIB,
-            &["mkfs.btrfs", "-q", "--mixed"],
-            "loop,commit=1",
-        )
-    }
-
-    /// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
-    fn image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Self> {
-        std::fs::File::create(image).unwrap().set_len(size).unwrap();
-        let made = Command::new(make[0])
-            .args(&make[1..])
-            .arg(image)
-            .output()
-            .ok()?;
-        if !made.status.success() {
-            return None;
-        }
-        Self::new(&["-o", options, image.to_str()?])
-    }
+    Mount::new(&["-o", options, image.to_str()?])
 }
 
 fn config(root: &Path) -> StoreConfig {
@@ -207,10 +188,10 @@ fn fill_it(
 }
 
 fn fill_mount(mount: &Mount, opens: OpensFull) -> Synced {
-    let ballast = mount.0.path().join("ballast");
+    let ballast = mount.path().join("ballast");
     fill_it(
         &(Arc::new(RealDisk) as Arc<dyn Disk>),
-        &mount.0.path().join("store"),
+        &mount.path().join("store"),
         opens,
         |take| {
             if take {
@@ -252,7 +233,7 @@ fn fill_image(make: fn(&Path) -> Option<Mount>, opens: OpensFull) -> Synced {
 
 #[test]
 fn a_store_on_a_full_ext4_refuses_messages_and_loses_none() {
-    fill_image(Mount::ext4, OpensFull::Yes).unwrap();
+    fill_image(ext4, OpensFull::Yes).unwrap();
 }
 
 /// The simulated disk cannot show this, because only a real mapping is synced by range.
@@ -260,10 +241,10 @@ fn a_store_on_a_full_ext4_refuses_messages_and_loses_none() {
 fn a_flush_brings_all_messages_to_the_device() {
     let folder = tempfile::tempdir().unwrap();
     let image = folder.path().join("image");
-    let Some(mount) = Mount::ext4(&image) else {
+    let Some(mount) = ext4(&image) else {
         return minimq_testkit::skip("not root, or no mkfs.ext4");
     };
-    let store = Store::open(&config(&mount.0.path().join("store")), |_| {}).unwrap();
+    let store = Store::open(&config(&mount.path().join("store")), |_| {}).unwrap();
     // Some of them begin in the middle of a page, and one begins a new file.
     for number in 0..10 {
         let end = format!("the end of message {number}");
@@ -279,13 +260,54 @@ fn a_flush_brings_all_messages_to_the_device() {
     store.close().unwrap();
 }
 
+#[test]
+fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
+    const BODY: &str = "amount=1000";
+    if minimq_common::system::is_portable() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let image = folder.path().join("image");
+    let Some(mount) = ext4(&image) else {
+        return minimq_testkit::skip("not root, or no mkfs.ext4");
+    };
+    let store = Store::open(&config(&mount.path().join("store")), |_| {}).unwrap();
+    let record = append(&store, message("T", 0, BODY.as_bytes(), ""));
+    // So that no later write touches the page of that record.
+    append(&store, message("U", 0, &[1; 500_000], ""));
+    store.log_store().flush().unwrap();
+    dispatched(&store);
+    let on_device = || memchr::memmem::find(&std::fs::read(&image).unwrap(), BODY.as_bytes());
+    let device = std::fs::File::options().write(true).open(&image).unwrap();
+    device
+        .write_all_at(b"?", on_device().unwrap() as u64)
+        .unwrap();
+
+    let mut pass = ScrubPass::begin(&store);
+    while !pass.is_finished() {
+        pass.advance(&store, MIB).unwrap();
+    }
+    let damage = store.log_store().damage();
+    let [part] = &damage.undecided()[..] else {
+        panic!("{damage:?}")
+    };
+    let at = record.physical_offset.get();
+    assert_eq!(part.place(), at..record.end().get());
+    assert_eq!(bodies(&store, "T", 0), [BODY]);
+
+    let bytes = salvage(store.log(), part.place());
+    repair(&store, part, &Patch { at, bytes }).unwrap();
+    assert!(damage.undecided().is_empty() && on_device().is_some());
+    store.close().unwrap();
+}
+
 /// btrfs needs new blocks for each write. Writing to a mapped page would end the process here.
 #[test]
 fn a_store_on_a_full_btrfs_refuses_messages_and_loses_none() {
     // Now and then a full btrfs accepts a write and fails its sync. The store must stop then, so the rest of the test needs a
     // new file system.
     for _ in 0..5 {
-        let Err(failure) = fill_image(Mount::btrfs, OpensFull::No) else {
+        let Err(failure) = fill_image(btrfs, OpensFull::No) else {
             return;
         };
         assert!(
@@ -348,4 +370,60 @@ fn messages_refused_for_lack_of_space_leave_no_gap() {
     let store = open(&disk);
     assert_eq!(store.log().max_offset(), end);
     assert_eq!(store.reader().max_offset("T", 0).get(), 4);
+}
+
+#[test]
+fn a_store_opens_and_deletes_old_files_without_room_for_the_entries_of_its_queues() {
+    const NO_SPACE: i32 = 28;
+    let (disk, config) = (disk_without_threads(), small_config("/s"));
+    let open = |disk: &SimulatedDisk| {
+        Store::open_on(&config, Arc::new(disk.clone()), StoreClock::System, |_| {}).unwrap()
+    };
+    let store = open(&disk);
+    let sent = Vec::from_iter((0..500).map(|number| number.to_string()));
+    for (number, body) in sent.iter().enumerate() {
+        append(&store, message("T", 0, body.as_bytes(), ""));
+        if number == 30 {
+            do_background_work(&store, true).unwrap();
+        }
+    }
+    append(&store, message("New", 0, b"first", ""));
+
+    let disk = disk_after_kill(&disk);
+    disk.fail(Operation::Write, "consumequeue", NO_SPACE);
+    let store = open(&disk);
+    assert_eq!(bodies(&store, "T", 0), sent);
+    assert_eq!(bodies(&store, "New", 0), ["first"]);
+    store.log().delete_oldest_file().unwrap().unwrap();
+    assert!(store.cleaner().round().queue_files > 0);
+    let kept = &sent[store.reader().min_offset("T", 0).get() as usize..];
+    assert!(kept.len() < sent.len() - 30);
+
+    let killed = disk_after_kill(&disk);
+    disk.heal();
+    store.close().unwrap();
+    for disk in [killed, disk_after_kill(&disk)] {
+        let store = open(&disk);
+        assert_eq!(bodies(&store, "T", 0), kept);
+        assert_eq!(bodies(&store, "New", 0), ["first"]);
+    }
+}
+
+#[test]
+fn a_member_saves_new_epochs_on_a_disk_that_another_program_keeps_full() {
+    let Some(mount) = Mount::tmpfs() else {
+        return minimq_testkit::skip("no right to mount a tmpfs");
+    };
+    if minimq_common::system::is_portable() {
+        return;
+    }
+    let store = Store::open(&config(&mount.path().join("store")), |_| {}).unwrap();
+    let mut other_program = std::fs::File::create(mount.path().join("backup")).unwrap();
+    for epoch in 1..4 {
+        let log_store = store.log_store();
+        log_store
+            .update_epochs(|content| content.newest_seen = epoch)
+            .unwrap();
+        while other_program.write_all(&[0; 4096]).is_ok() {}
+    }
 }

@@ -17,7 +17,6 @@
 //!
 //! The thread for pages also releases old ones, see [`CommitLog::cool`].
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -359,7 +358,7 @@ impl Preallocator {
     fn tend_spares(&self) -> SpareStep {
         let missing = self.state.lock().missing();
         let made = missing.map(|base| self.make_spare(base));
-        let is_refused = matches!(&made, Some(Err(error)) if lacks_space(error));
+        let is_refused = matches!(&made, Some(Err(error)) if error.lacks_space());
         let room_in_files = self.measure_limit(is_refused);
         match made {
             Some(Ok(())) => SpareStep::Made,
@@ -566,11 +565,6 @@ impl Preallocator {
             .filter(|spare| spare.file.base <= from && from < spare.file.end())?;
         Some((Arc::clone(&spare.file), Arc::clone(spare.writer.region())))
     }
-}
-
-fn lacks_space(error: &StoreError) -> bool {
-    let kinds = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded];
-    matches!(error, StoreError::Io { source, .. } if kinds.contains(&source.kind()))
 }
 
 /// Rounds up to a multiple of [`PIECE`].

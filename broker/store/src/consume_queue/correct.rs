@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
-use super::queue::{ConsumeQueue, ENTRY, MAX_GAP};
+use super::queue::{ConsumeQueue, ENTRY, MAX_GAP, WhenFull};
 use super::{Blocking, ReadError};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -141,7 +141,7 @@ impl ConsumeQueue {
             drop(writer);
             self.begin_at(next);
         } else if (1..=MAX_GAP).contains(&(next - self.max_offset())) {
-            self.pad(&mut writer, next)?;
+            self.pad(&mut writer, next, WhenFull::KeepInMemory)?;
             drop(writer);
             // Recovery has erased the entries that tell of these offsets. If the disk is full, a later flush writes the filler.
             let _ = self.flush();

@@ -40,6 +40,7 @@ mod trim;
 pub(crate) use deletions::{Deletions, QueueNames};
 pub use entry::QueueEntry;
 pub use ext::ExtUnit;
+pub(crate) use queue::WhenFull;
 pub use queue::{ConsumeQueue, Pushed};
 pub use table::ConsumeQueues;
 

@@ -10,6 +10,7 @@
 //!
 //! `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list of all queues.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -54,6 +55,15 @@ pub enum Pushed {
     Refused,
     /// The queue was deleted meanwhile. Look it up again.
     Deleted,
+}
+
+/// What becomes of a new entry if the disk has no room for the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    /// The dispatcher tries again later.
+    Fail,
+    /// Recovery cannot wait, because only an open store deletes what has expired.
+    KeepInMemory,
 }
 
 /// One queue of one topic.
@@ -194,6 +204,16 @@ impl ConsumeQueue {
     /// # Errors
     /// When entries that were pushed before cannot be written; this one was not added then.
     pub fn push(&self, record: &DispatchRecord<'_>, bit_map: &[u8]) -> Result<Pushed, StoreError> {
+        self.push_with(record, bit_map, WhenFull::Fail)
+    }
+
+    /// As [`Self::push`], with a choice for a full disk.
+    pub(crate) fn push_with(
+        &self,
+        record: &DispatchRecord<'_>,
+        bit_map: &[u8],
+        when_full: WhenFull,
+    ) -> Result<Pushed, StoreError> {
         let mut writer = self.writer.lock();
         if writer.deleted {
             return Ok(Pushed::Deleted);
@@ -213,14 +233,14 @@ impl ConsumeQueue {
             return Ok(Pushed::NumberTaken);
         }
         if writer.next - writer.written >= WRITE_AT {
-            self.write_rest(&mut writer)?;
+            self.write_batch(&mut writer, when_full)?;
         }
         if writer.empty {
             self.lowest_place
                 .store(record.physical_offset.get(), Ordering::Release);
         }
         if number > writer.next || writer.empty {
-            self.pad(&mut writer, number)?;
+            self.pad(&mut writer, number, when_full)?;
         }
         let entry = self.entry_for(&mut writer, record, bit_map);
         writer.physical_end = physical_end;
@@ -356,7 +376,12 @@ impl ConsumeQueue {
     }
 
     /// Adds filler entries up to `to`. If the queue is empty, starts with the file that contains `to`.
-    pub(super) fn pad(&self, writer: &mut Writer, to: i64) -> Result<(), StoreError> {
+    pub(super) fn pad(
+        &self,
+        writer: &mut Writer,
+        to: i64,
+        when_full: WhenFull,
+    ) -> Result<(), StoreError> {
         if writer.empty {
             let first = self.files.start_of(to * ENTRY) / ENTRY;
             // Delete older files, which may have entries of messages that the log has lost.
@@ -378,7 +403,7 @@ impl ConsumeQueue {
         while writer.next < to {
             self.add(writer, &QueueEntry::FILLER);
             if writer.next - writer.written >= FILLER_AT {
-                self.write_rest(writer)?;
+                self.write_batch(writer, when_full)?;
             }
         }
         Ok(())
@@ -390,6 +415,37 @@ impl ConsumeQueue {
     /// When the disk fails or is full; the entries stay in memory.
     pub fn write_out(&self) -> Result<(), StoreError> {
         self.write_rest(&mut self.writer.lock())
+    }
+
+    fn write_batch(&self, writer: &mut Writer, when_full: WhenFull) -> Result<(), StoreError> {
+        let unwritten = writer.next.abs_diff(writer.written);
+        match when_full {
+            WhenFull::Fail => self.write_rest(writer),
+            // Each attempt copies all unwritten entries, so attempts get rarer as those pile up.
+            WhenFull::KeepInMemory if unwritten.is_power_of_two() => self.write_if_room(writer),
+            WhenFull::KeepInMemory => Ok(()),
+        }
+    }
+
+    /// As [`Self::write_rest`], but a full disk is no error. It is one with extension units, whose end is searched in their files.
+    pub(super) fn write_if_room(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        match self.write_rest(writer) {
+            Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// `out` has what the files have of these entries, if anything. Adds those that are in memory.
+    pub(super) fn overlay_tail(&self, numbers: Range<i64>, out: &mut Vec<u8>) {
+        let tail = self.tail.lock();
+        let tail_end = tail.from + (tail.bytes.len() / ENTRY_LEN) as i64;
+        let (from, to) = (numbers.start.max(tail.from), numbers.end.min(tail_end));
+        if from < to {
+            let at = |number: i64, first: i64| (number - first) as usize * ENTRY_LEN;
+            out.resize(out.len().max(at(to, numbers.start)), 0);
+            out[at(from, numbers.start)..at(to, numbers.start)]
+                .copy_from_slice(&tail.bytes[at(from, tail.from)..at(to, tail.from)]);
+        }
     }
 
     pub(super) fn write_rest(&self, writer: &mut Writer) -> Result<(), StoreError> {
@@ -558,7 +614,16 @@ impl ConsumeQueue {
 
     /// Continues after entry `next - 1`, whose record ends at `physical_end`. Does not change the files.
     pub(super) fn set_end(&self, writer: &mut Writer, next: i64, physical_end: i64) {
-        (writer.next, writer.written) = (next, next);
+        let keeps_unwritten = writer.written < next && next <= writer.next;
+        writer.next = next;
+        if keeps_unwritten {
+            let mut tail = self.tail.lock();
+            let len = (next - tail.from) as usize * ENTRY_LEN;
+            tail.bytes.truncate(len);
+        } else {
+            writer.written = next;
+            self.forget_tail(writer);
+        }
         writer.empty = false;
         writer.generation += 1;
         writer.physical_end = physical_end;
@@ -569,7 +634,6 @@ impl ConsumeQueue {
                 physical: physical_end,
             };
         }
-        self.forget_tail(writer);
         self.min.fetch_min(next, Ordering::AcqRel);
         self.hidden.fetch_min(next, Ordering::AcqRel);
         self.flushed.fetch_min(next, Ordering::AcqRel);

@@ -121,12 +121,14 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Reads entries from the files, published or not, up to the end of a file.
+    /// Reads entries from the files, published or not, up to the end of a file. Includes those for which the disk had no room.
     fn read_files(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
         out.clear();
         out.resize(count as usize * ENTRY_LEN, 0);
         let read = self.files.salvage(from * ENTRY, out, Blocking::Allowed);
         out.truncate(read.map_err(ReadError::into_store_error)?);
+        let left_in_file = self.entries_per_file() - from % self.entries_per_file();
+        self.overlay_tail(from..from + count.min(left_in_file), out);
         Ok(())
     }
 
@@ -249,7 +251,7 @@ impl ConsumeQueue {
 
     /// Moves back so that records from `physical` on can be added again. Does not change the disk.
     pub(super) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
-        self.write_out()?;
+        self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         writer.on_disk.end = writer.on_disk.end.max(max);
@@ -264,7 +266,7 @@ impl ConsumeQueue {
     /// Moves back to `number`, unless this or a later offset has a message. A queue whose files were lost continues
     /// with its previous offset. If the log was also shortened, the master may assign some of these offsets again.
     pub(super) fn go_back_to(&self, writer: &mut Writer, number: i64) -> Result<bool, StoreError> {
-        self.write_rest(writer)?;
+        self.write_if_room(writer)?;
         if self.next_message(number, self.max_offset())?.is_some() {
             return Ok(false);
         }
@@ -277,7 +279,7 @@ impl ConsumeQueue {
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases the bytes after
     /// the end that recovery has found.
     pub(super) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
-        self.write_out()?;
+        self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         let number = self.end_for_log(physical, max)?;
@@ -318,7 +320,7 @@ impl ConsumeQueue {
         range: &Range<PhysicalOffset>,
         out: &mut Vec<RecordPlace>,
     ) -> Result<(), StoreError> {
-        self.write_out()?;
+        self.write_if_room(&mut self.writer.lock())?;
         let end = self.writer.lock().on_disk.end.max(self.max_offset());
         let from = self.first_at_or_after(range.start.get(), end)?;
         self.walk(from, end, |entry| {
@@ -343,7 +345,7 @@ impl ConsumeQueue {
             .entry(min)?
             .is_none_or(|e| e.is_filler() || e.physical_offset < log_min)
         {
-            self.write_out()?;
+            self.write_if_room(&mut self.writer.lock())?;
             number = self.first_at_or_after(log_min, max)?;
             // A damaged entry is not passed: its message may be in the log.
             self.walk(number, max, |entry| {

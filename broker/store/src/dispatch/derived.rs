@@ -9,7 +9,7 @@ use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::dispatcher::{RecentQueues, enter};
 use crate::checkpoint::CheckpointContent;
-use crate::consume_queue::{ConsumeQueues, Deletions};
+use crate::consume_queue::{ConsumeQueues, Deletions, WhenFull};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -140,7 +140,14 @@ impl Derived for DerivedData<'_> {
             true => i64::MAX,
             false => log_min,
         };
-        enter(self.queues, &mut self.recent, record, &[], restart_below)
+        enter(
+            self.queues,
+            &mut self.recent,
+            record,
+            &[],
+            WhenFull::KeepInMemory,
+            restart_below,
+        )
     }
 
     fn undo_deletions(

@@ -17,7 +17,7 @@ use minimq_protocol::name::TIMER_TOPIC;
 
 use super::follower::{Batch, Follower};
 use crate::commit_log::CommitLog;
-use crate::consume_queue::{ConsumeQueue, ConsumeQueues, Pushed};
+use crate::consume_queue::{ConsumeQueue, ConsumeQueues, Pushed, WhenFull};
 use crate::counters::add;
 use crate::damage::DamageList;
 use crate::delay_level::{DelayLevels, SCHEDULE_TOPIC};
@@ -370,7 +370,7 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            enter(&self.queues, recent, record, bits, |_| 0)
+            enter(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(Batch::Until(to) | Batch::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
@@ -457,11 +457,12 @@ pub(super) fn enter(
     recent: &mut RecentQueues,
     record: &DispatchRecord<'_>,
     bits: &[u8],
+    when_full: WhenFull,
     restart_below: impl Fn(&str) -> i64,
 ) -> Result<(), StoreError> {
     loop {
         let queue = recent.find(queues, record.topic, record.queue_id);
-        match queue.push(record, bits)? {
+        match queue.push_with(record, bits, when_full)? {
             Pushed::Added | Pushed::Present => {}
             Pushed::NumberTaken => {
                 if queue.begin_again_after(restart_below(record.topic))? {

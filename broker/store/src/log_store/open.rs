@@ -21,7 +21,7 @@ use crate::config::{FlushDiskType, StoreConfig, StoreRole};
 use crate::counters::Counters;
 use crate::damage::DamageList;
 use crate::delay_level::DelayLevels;
-use crate::epochs::{Beginning, Epochs};
+use crate::epochs::{Beginning, Epochs, EpochsContent};
 use crate::error::{Refusal, StoreError};
 use crate::flush::Flusher;
 use crate::gate::Gate;
@@ -276,7 +276,11 @@ fn start(
     );
     mark_running(&*disk, config)?;
     let epochs_before_start = epochs.content();
-    if epochs_before_start.is_some() {
+    let is_plain_slave =
+        |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
+    if epochs_before_start.as_ref().is_some_and(is_plain_slave) {
+        epochs.note_shown(shown, log.max_offset())?;
+    } else if epochs_before_start.is_some() {
         epochs.update(|content| {
             // The log is cut. The next start must not cut the messages that are appended from now on.
             content.cut = None;

@@ -1,0 +1,39 @@
+//! A small file system of its own, which a test can fill or damage.
+
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+/// A file system in a temporary folder. It is unmounted when this is dropped.
+#[derive(Debug)]
+pub struct Mount(TempDir);
+
+impl Mount {
+    /// Runs `mount` with these arguments. `None` if that fails, as it does without root.
+    pub fn new(arguments: &[&str]) -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let mount = Command::new("mount")
+            .args(arguments)
+            .arg(folder.path())
+            .output()
+            .ok()?;
+        mount.status.success().then(|| Self(folder))
+    }
+
+    /// 64 MiB in memory.
+    pub fn tmpfs() -> Option<Self> {
+        Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
+    }
+
+    /// The root of the file system.
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+}
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(self.path()).status();
+    }
+}
