@@ -34,6 +34,11 @@ impl State {
                 ProblemKind::Elections,
                 consensus.ending().map(|ending| ending.to_string()),
             );
+            problems.add(
+                Impact::NotReady,
+                ProblemKind::Disk,
+                consensus.lack_of_room(),
+            );
             let is_joining = consensus.leader().is_some() && !consensus.is_voter();
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");

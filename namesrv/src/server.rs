@@ -244,7 +244,8 @@ impl Running {
         };
         Some(
             consensus
-                .formation_problem()
+                .lack_of_room()
+                .or_else(|| consensus.formation_problem())
                 .unwrap_or_else(|| general.to_owned()),
         )
     }

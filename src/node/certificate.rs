@@ -28,7 +28,7 @@ pub(super) struct Certificate<'s> {
 impl<'s> Certificate<'s> {
     /// Writes all derived files.
     pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, KeyError> {
-        let certificate = Self {
+        let mut certificate = Self {
             settings,
             issued: SystemTime::now(),
         };
@@ -46,7 +46,13 @@ impl<'s> Certificate<'s> {
             Readers::Owner,
         )?;
         replace_file(&folder.authorities(), &key.authorities(), Readers::All)?;
-        certificate.issue(&key.used, certificate.issued)?;
+        match certificate.issue(&key.used, certificate.issued) {
+            // The node has to run to free its disk. It uses its last certificate, whose renewal is due at once.
+            Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
+                certificate.issued = UNIX_EPOCH;
+            }
+            issued => issued?,
+        }
         Ok(certificate)
     }
 

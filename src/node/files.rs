@@ -12,6 +12,12 @@ pub(super) struct WriteError {
     source: io::Error,
 }
 
+impl WriteError {
+    pub(super) fn lacks_space(&self) -> bool {
+        minimq_common::system::lacks_space(&self.source)
+    }
+}
+
 /// Who may read a file.
 #[derive(Clone, Copy)]
 pub(super) enum Readers {
@@ -20,7 +26,7 @@ pub(super) enum Readers {
 }
 
 /// Replaces a file in one step. `minimq_common::atomic_file` would keep an old secret in its backup, and give a new secret the
-/// readers of the old file.
+/// readers of the old file. On a full disk, a file that has this text already stays as it is.
 pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), WriteError> {
     let write = || {
         let mut name = path.as_os_str().to_owned();
@@ -40,8 +46,13 @@ pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<
         std::fs::rename(name, path)?;
         File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
     };
-    write().map_err(|source| WriteError {
+    let written = write().map_err(|source| WriteError {
         path: path.into(),
         source,
-    })
+    });
+    let has_text = || std::fs::read(path).is_ok_and(|bytes| bytes == text.as_bytes());
+    match written {
+        Err(error) if error.lacks_space() && has_text() => Ok(()),
+        written => written,
+    }
 }

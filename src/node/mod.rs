@@ -121,7 +121,7 @@ async fn keep_running(
     loop {
         let restart = tokio::select! {
             _ = shutdown.requested() => return Ok(()),
-            failure = progress.follow(roles) => return Err(failure),
+            never = progress.follow(roles) => match never {},
             restart = roles.wanted_restart() => restart?,
         };
         roles.restart(restart).await?;

@@ -1,5 +1,6 @@
 //! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages and routes, and is set up.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
@@ -47,13 +48,11 @@ impl<'s> Progress<'s> {
         }
     }
 
-    /// Returns only if the node cannot go on, with the reason. May be cancelled.
-    pub(super) async fn follow(&mut self, roles: &Roles<'_>) -> String {
+    /// Keeps the node's problems up to date. May be cancelled.
+    pub(super) async fn follow(&mut self, roles: &Roles<'_>) -> Infallible {
         loop {
-            if let Some(broker) = &roles.broker
-                && let Err(failure) = self.advance(roles, broker).await
-            {
-                return failure;
+            if let Some(broker) = &roles.broker {
+                self.advance(roles, broker).await;
             }
             let interval = if self.has_been_ready {
                 INTERVAL_WHEN_READY
@@ -64,15 +63,16 @@ impl<'s> Progress<'s> {
         }
     }
 
-    async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) -> Result<(), String> {
+    async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) {
         let (settings, member) = (self.settings, membership(broker));
+        let mut of_membership = self.why_no_member(roles, &member);
         if settings.folder.copies() < settings.place.majority()
             && member.in_sync >= settings.place.majority()
         {
-            settings.folder.raise_copies(settings.place.majority())?;
+            let raised = settings.folder.raise_copies(settings.place.majority());
+            of_membership.add(Impact::NotReady, ProblemKind::Disk, raised.err());
             roles.apply_copies();
         }
-        let of_membership = self.why_no_member(roles, &member);
         let mut problems = of_membership.clone();
         if problems.is_ready() {
             problems.add(
@@ -101,7 +101,6 @@ impl<'s> Progress<'s> {
                 None => self.welcome(roles).await,
             }
         }
-        Ok(())
     }
 
     fn why_no_member(&self, roles: &Roles<'_>, member: &Membership) -> ProblemList {

@@ -23,6 +23,7 @@ const LIBRARY: &str = r#"
 
 int fdatasync(int file) {
     if (HAS("full")) { errno = ENOSPC; return -1; }
+    if (HAS("broken")) { errno = EIO; return -1; }
     if (HAS("slow")) usleep(900000);
     if (HAS("sluggish")) usleep(200000);
     while (HAS("stuck")) usleep(10000);
@@ -123,15 +124,44 @@ fn a_name_that_does_not_resolve_occupies_one_thread() {
 fn a_name_server_that_cannot_write_its_log_ends_with_the_reason() {
     let (list, addrs) = peers(&[0]);
     let mut servers = start_all(&list, &addrs);
-    begin(&servers[0], "full");
+    begin(&servers[0], "broken");
     report(&servers, 2, (0, 0), None);
     let program = &mut servers[0].program;
     assert_eq!(program.wait().code(), Some(1));
     let log = program.log();
     assert!(
-        log.contains("controllerStorePath") && log.contains("No space left"),
+        log.contains("controllerStorePath") && log.contains("Input/output error"),
         "{log}"
     );
+}
+
+#[test]
+fn a_name_server_on_a_full_disk_stops_and_starts_and_goes_on_when_there_is_room() {
+    let (list, addrs) = peers(&[0]);
+    let mut servers = start_all(&list, &addrs);
+    let home = servers[0].folder.path().to_owned();
+    let has_stored = |servers: &[NameServer], broker: i64| {
+        report(servers, broker, (0, 0), None);
+        let address = format!("127.0.0.1:{}", 1000 + broker);
+        told(servers).is_some_and(|set| {
+            let mut members = set.not_in_sync_replicas.iter().chain(&set.in_sync_replicas);
+            members.any(|member| member.broker_address == address)
+        })
+    };
+    for (broker, restarts) in [(2, false), (3, true)] {
+        begin(&servers[0], "full");
+        WAIT.until("the name server says that its disk is full", || {
+            report(&servers, broker, (0, 0), None);
+            let log = servers[0].program.log();
+            log.matches("the disk is full").count() > log.matches("has room again").count()
+        });
+        if restarts {
+            servers[0].program.stop();
+            servers[0].program.start_again();
+        }
+        std::fs::remove_file(home.join("full")).unwrap();
+        WAIT.until("the new member", || has_stored(&servers, broker));
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `minimq node`, with each machine on loopback ports of its own. `packaging/install/nodes.py` runs docs/operate/deploy.md on separate hosts.
 
+mod full_disk;
 mod growing;
 mod keys;
 mod mistakes;

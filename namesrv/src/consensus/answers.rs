@@ -236,9 +236,7 @@ impl Consensus {
                 request.body.len()
             ));
         }
-        let Some(raft) = self.raft.get() else {
-            return refuse(format!("{id} is starting"));
-        };
+        let raft = self.working_raft().or_else(refuse)?;
         match header.step {
             step::APPEND => {
                 let asked = serde_json::from_slice(&request.body)?;
@@ -314,7 +312,7 @@ impl Consensus {
 
     /// The leader, if this name server takes part in a group that can elect masters.
     pub(crate) fn leader(&self) -> Option<ServerId> {
-        let now = self.raft.get()?.metrics().borrow().clone();
+        let now = self.working_raft().ok()?.metrics().borrow().clone();
         // openraft keeps a leader that has lost its majority until it hears of a newer one.
         let is_cut_off = now.current_leader == Some(self.member)
             && now.millis_since_quorum_ack.is_none_or(|ms| ms > CUT_OFF_MS);
@@ -360,8 +358,9 @@ impl Consensus {
     /// An old leader that is cut off from the others would show an old state.
     async fn confirm_lead(&self) -> Result<(), Refusal> {
         let not_leader = |reason| Err(Refusal(response::CONTROLLER_NOT_LEADER, reason));
-        let Some(raft) = self.raft.get() else {
-            return not_leader(format!("{} is starting", self.id));
+        let raft = match self.working_raft() {
+            Ok(raft) => raft,
+            Err(reason) => return not_leader(reason),
         };
         match raft.ensure_linearizable().await {
             Ok(_) => Ok(()),

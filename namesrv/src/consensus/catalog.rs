@@ -155,7 +155,7 @@ impl Consensus {
     }
 
     fn started_raft(&self) -> Result<&Raft<Types>, Refusal> {
-        self.raft.get().ok_or_else(|| self.no_leader())
+        self.working_raft().map_err(|_| self.no_leader())
     }
 
     async fn confirm_and_apply_log(&self) -> Result<(), Refusal> {

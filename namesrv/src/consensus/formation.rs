@@ -87,6 +87,12 @@ impl Consensus {
             told.tell(Some(trouble));
             tokio::time::sleep(ROUND).await;
         }
+        // Raft takes all that was read from the log for durable, which it is only when the file has been replaced.
+        if self.lack_of_room().is_some()
+            && let Err(error) = super::storage::write(&self.log, Vec::new(), true).await
+        {
+            return error.to_string();
+        }
         let started = Raft::new(
             self.member,
             Arc::new(timing()),
@@ -139,7 +145,7 @@ impl Consensus {
                     None => tracing::warn!("no name server leads the others"),
                 }
             }
-            if leader == Some(self.member) {
+            if leader == Some(self.member) && self.lack_of_room().is_none() {
                 self.write_news(raft).await;
             } else {
                 let (now, mut brokers) = (self.now_ms(), self.brokers.lock());

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::disk::{Folder, LogFile};
 use super::payload::{Agreed, catalog_command};
 use super::peers::ServerId;
+use super::room::{FileState, Room};
 use super::{Server, Types};
 
 const NAME: &str = "log";
@@ -190,6 +191,7 @@ pub(super) struct Log {
     content: Mutex<Content>,
     writer: Mutex<Writer>,
     sync_time: Mutex<Duration>,
+    pub(super) room: Room,
 }
 
 #[derive(Debug)]
@@ -237,11 +239,17 @@ impl Log {
             Some(_) => {}
         }
         // This also drops torn records.
-        writer.replace(&content.records()).map_err(io_error)?;
+        let room = Room::new(path.clone());
+        if let Err(error) = writer.replace(&content.records()) {
+            room.accept_failure(error).map_err(io_error)?;
+            // The first write replaces the file.
+            writer.failure = None;
+        }
         Ok(Self {
             content: Mutex::new(content),
             writer: Mutex::new(writer),
             sync_time: Mutex::default(),
+            room,
         })
     }
 
@@ -270,7 +278,7 @@ impl Log {
         *self.sync_time.lock()
     }
 
-    /// Writes records. With `sync` they are on disk when this returns; it waits for the disk.
+    /// Writes records. With `sync` they are on disk when this returns; it waits for the disk, and for room on it.
     pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
         // Votes need the lock, and a snapshot takes long to encode.
         let texts: Vec<Vec<u8>> = records
@@ -281,20 +289,25 @@ impl Log {
         if let Some(failure) = &writer.failure {
             return Err(io::Error::other(failure.clone()));
         }
-        if !writer.is_private && records.iter().any(Record::has_catalog) {
-            writer.is_private = true;
-            writer.replace(&self.read(Content::records))?;
-        }
-        let begun = Instant::now();
-        writer.write(&texts, sync)?;
-        if sync && !matches!(records[..], [Record::Snapshot(..)]) {
-            *self.sync_time.lock() = begun.elapsed();
-        }
+        let becomes_private = !writer.is_private && records.iter().any(Record::has_catalog);
+        writer.is_private |= becomes_private;
+        self.room.wait_for(|state| {
+            if becomes_private || state == FileState::Unknown {
+                writer.replace(&self.read(Content::records))?;
+            }
+            let begun = Instant::now();
+            writer.write(&texts, sync)?;
+            if sync && !matches!(records[..], [Record::Snapshot(..)]) {
+                *self.sync_time.lock() = begun.elapsed();
+            }
+            Ok(())
+        })?;
         let mut content = self.content.lock();
         records.into_iter().for_each(|record| content.apply(record));
         drop(content);
         if writer.end > writer.limit {
-            writer.replace(&self.read(Content::records))?;
+            self.room
+                .wait_for(|_| writer.replace(&self.read(Content::records)))?;
         }
         Ok(())
     }
@@ -342,6 +355,7 @@ impl Writer {
             Ok(file)
         });
         self.file = replaced.map_err(|error| self.fail(error))?;
+        self.failure = None;
         self.end = bytes.len() as u64;
         self.synced = self.end;
         self.limit = self.end * 2 + SPARE;

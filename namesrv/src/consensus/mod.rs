@@ -4,7 +4,7 @@
 //!
 //! * [`state`]: what they agree on · `decide`: who becomes master · `suspicion`: when that happens early
 //! * `heard`: what brokers report · `news`: what the leader changes because of that
-//! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it
+//! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it · `room`: a full disk
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
 //! * `renewal`: how a name server that has lost its log joins again
 //! * `campaign`: when this name server asks to lead · `routes`: when its routes cannot be trusted
@@ -25,6 +25,7 @@ mod news;
 mod payload;
 pub mod peers;
 mod renewal;
+mod room;
 mod routes;
 pub mod state;
 mod storage;
@@ -220,6 +221,22 @@ impl Consensus {
         self.ending.borrow().clone()
     }
 
+    /// Says so while the disk is full, and Raft waits for it.
+    pub(crate) fn lack_of_room(&self) -> Option<String> {
+        self.log.room.problem()
+    }
+
+    /// Raft, if it answers requests. Otherwise the reason.
+    fn working_raft(&self) -> Result<&Raft<Types>, String> {
+        match self.lack_of_room() {
+            Some(_) => Err(format!("the disk of {} is full", self.id)),
+            None => self
+                .raft
+                .get()
+                .ok_or_else(|| format!("{} is starting", self.id)),
+        }
+    }
+
     /// Waits for its [end](Self::ending).
     pub(crate) async fn ended(&self) -> Ending {
         // `self` owns the sender, so this cannot fail.
@@ -231,6 +248,7 @@ impl Consensus {
     /// Stops this member. The rest of the group continues.
     pub(crate) async fn stop(&self) {
         self.stopped.cancel();
+        self.log.room.stop_waiting();
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
         {

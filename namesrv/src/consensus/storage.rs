@@ -36,7 +36,7 @@ pub(super) struct Storage {
 }
 
 /// Writes to the disk on a blocking thread.
-async fn write(log: &Arc<Log>, records: Vec<Record>, sync: bool) -> io::Result<()> {
+pub(super) async fn write(log: &Arc<Log>, records: Vec<Record>, sync: bool) -> io::Result<()> {
     let log = log.clone();
     let written = tokio::task::spawn_blocking(move || log.write(records, sync));
     written.await.map_err(io::Error::other)?

@@ -1,0 +1,86 @@
+//! On a full disk, a write to the Raft log waits for room. The name server has no vote meanwhile, and goes on serving routes. If it
+//! ended instead, it would take its node along, whose broker makes room by deleting what has expired.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use minimq_common::system::lacks_space;
+use parking_lot::Mutex;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether the disk has room for the log.
+#[derive(Debug)]
+pub(super) struct Room {
+    folder: PathBuf,
+    problem: Mutex<Option<String>>,
+    is_stopped: AtomicBool,
+}
+
+/// What an attempt to write finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileState {
+    Intact,
+    /// A write or a sync has failed, so the whole file has to be written again.
+    Unknown,
+}
+
+impl Room {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self {
+            folder,
+            problem: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+        }
+    }
+
+    /// The cause and the remedy, while there is no room.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+
+    /// Records that the disk is full. Returns any other error.
+    pub(super) fn accept_failure(&self, error: io::Error) -> io::Result<()> {
+        if !lacks_space(&error) {
+            return Err(error);
+        }
+        let problem = format!(
+            "the disk is full, so the name server cannot write its Raft log in {}: {error}. Free some space, and it votes again by itself",
+            self.folder.display()
+        );
+        if self.problem.lock().replace(problem.clone()).is_none() {
+            tracing::error!("{problem}");
+        }
+        Ok(())
+    }
+
+    /// Repeats `attempt` until the disk has room for it, or the name server stops. Blocks the thread.
+    pub(super) fn wait_for(
+        &self,
+        mut attempt: impl FnMut(FileState) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            let state = match self.problem() {
+                Some(_) => FileState::Unknown,
+                None => FileState::Intact,
+            };
+            match attempt(state) {
+                Ok(()) => break,
+                Err(error) if self.is_stopped.load(Ordering::Relaxed) => return Err(error),
+                Err(error) => self.accept_failure(error)?,
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        if self.problem.lock().take().is_some() {
+            tracing::warn!("the disk has room again: the name server takes part in elections");
+        }
+        Ok(())
+    }
+
+    /// From now on, a write fails instead of waiting.
+    pub(super) fn stop_waiting(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+}
