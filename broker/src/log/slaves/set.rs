@@ -142,6 +142,8 @@ impl Set {
 
     /// See [`InSync::propose`].
     pub(crate) fn propose(&mut self) -> Option<(i64, BTreeSet<i64>)> {
+        // A broker that is elected but waits for the end of its lease has no slaves yet, and would propose to remove them all.
+        self.role?;
         self.in_sync.propose(self.least())
     }
 
@@ -264,5 +266,24 @@ impl Set {
 
     pub(crate) fn has(&self, member: Member) -> bool {
         self.in_sync.members().any(|other| other == member)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_elected_broker_proposes_nothing_before_it_leads() {
+        let mut set = Set::default();
+        set.in_sync().agree(1, [1, 2].into());
+        set.in_sync().pass(&Now {
+            end: 0,
+            time: Duration::from_secs(6),
+            patience: Duration::from_secs(3),
+            least: 1,
+        });
+        assert_eq!(set.propose(), None);
+        assert!(!set.in_sync().proposes_change());
     }
 }
