@@ -298,6 +298,11 @@ impl<'b> LogCopy<'b> {
                 self.ha.slaves.master_confirms(self.protocol.confirmed());
             }
             self.append().await?;
+            if let Protocol::Frames { confirmed, .. } = self.protocol
+                && self.is_compared
+            {
+                internal::raise_confirmed(&self.ha.store, confirmed);
+            }
             // A slave that connects but cannot store anything is still in trouble.
             if !has_recovered && self.is_compared && self.has_grown_or_lacks_nothing() {
                 has_recovered = true;

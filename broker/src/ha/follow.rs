@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_store::commit_log::scanner::{LogScanner, Step};
-use minimq_store::internal::{Aside, cut_log};
+use minimq_store::internal::cut_log;
 use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::base::{Refusal, Target, in_thread, may_block};
-use crate::config::BrokerRole;
+use crate::base::{Refusal, Target, in_thread};
 use crate::log::journal::Gap;
 
+use super::confirmed::CutPolicy;
 use super::copy::{CopyError, LogCopy, TIMEOUT};
-use super::exchange::ConnectionError;
-use super::frame::MasterLog;
+use super::exchange::{ConnectionError, send};
+use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::master::Places;
 use super::range::{CopyStart, LogMismatch, Range};
@@ -39,7 +39,7 @@ const ELECTION: Duration = Duration::from_secs(3);
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The start of the record that contains the byte at `at`.
-fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
+pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
     let holes = store.log_store().damage().ranges();
     let after_holes = holes
@@ -59,25 +59,32 @@ fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     Ok(scanner.position().min(at))
 }
 
-/// Cuts what the master lacks. Refuses to remove the whole log, or more than `most` bytes.
-fn cut_other_records(store: &Store, at: i64, most: i64, aside: Aside) -> Result<(), CopyError> {
-    let log = store.log();
-    let point = record_start(store, at)?;
-    let len = log.max_offset().get() - point;
-    if point <= log.min_offset().get() || len > most {
-        return Err(LogMismatch::TooMuch { at: point, len }.into());
-    }
-    let kept = cut_log(store, PhysicalOffset(point), aside)?;
-    let kept = kept.unwrap_or_default();
-    tracing::warn!(
-        "the log of this slave differs from its master's from offset {point} on: the master has lost these messages. \
-         The slave keeps them in {}, removes them from its log and restarts",
-        kept.display()
-    );
-    Ok(())
-}
-
 impl Replication {
+    /// Cuts what the master lacks. Refuses to remove the whole log, more than `most` bytes, or what `policy` protects.
+    fn cut_other_records(&self, at: i64, most: i64, policy: CutPolicy) -> Result<(), CopyError> {
+        let log = self.store.log();
+        let point = record_start(&self.store, at)?;
+        let len = log.max_offset().get() - point;
+        if point <= log.min_offset().get() || len > most {
+            return Err(LogMismatch::TooMuch { at: point, len }.into());
+        }
+        if policy.forbids_cut_at(point) {
+            return Err(LogMismatch::Confirmed(point).into());
+        }
+        if let Some(users) = &self.users {
+            users.log_is_lost_from(at);
+        }
+        let aside = policy.kind_of_copy(point);
+        let kept = cut_log(&self.store, PhysicalOffset(point), aside)?;
+        let kept = kept.unwrap_or_default();
+        tracing::warn!(
+            "the log of this slave differs from its master's from offset {point} on: the master has lost these messages. \
+             The slave keeps them in {}, removes them from its log and restarts",
+            kept.display()
+        );
+        Ok(())
+    }
+
     /// Starts the tasks that copy the master. They end when this broker stops or becomes master.
     pub(crate) fn start_following(self: &Arc<Self>) {
         let left = self.stopping.child_token();
@@ -120,7 +127,7 @@ impl Replication {
             failing: (Instant::now(), false),
             begun: Instant::now(),
             has_connected: false,
-            lost_by_master: Aside::Plain,
+            cut_policy: CutPolicy::default(),
         };
         follower.run().await
     }
@@ -183,8 +190,8 @@ struct Follower<'b> {
     begun: Instant,
     /// Whether the present attempt has got as far as the master's log.
     has_connected: bool,
-    /// How messages are put aside that the present master has lost.
-    lost_by_master: Aside,
+    /// For the present master.
+    cut_policy: CutPolicy,
 }
 
 impl Follower<'_> {
@@ -302,7 +309,7 @@ impl Follower<'_> {
         let own = Range::of(self.ha.store.log());
         let (start, master_end) = match &master_log {
             Some(master_log) => {
-                self.lost_by_master = self.kind_of_loss(master_log);
+                self.cut_policy = self.ha.cut_policy(master_log);
                 let part = self.ha.store.log_store().epochs();
                 let epochs = part.map_or_else(Vec::new, |part| part.epochs);
                 let start = CopyStart::by_epochs(own, &epochs, master_log, self.compared);
@@ -313,11 +320,21 @@ impl Follower<'_> {
             }
             None => {
                 let theirs = self.range_of(&master.clients).await?;
+                self.cut_policy = CutPolicy::default();
                 (CopyStart::by_range(own, theirs, self.compared), theirs.end)
             }
         };
         self.ha.master.progress.connected(master_end);
         self.has_connected = true;
+        // An elected master would be elected again and again if only a member that cannot lead had the records.
+        let can_restore = !self.ha.role.is_elected() || self.ha.role.files.is_electable();
+        if let Err(LogMismatch::Lost(at)) = start
+            && self.cut_policy.forbids_cut_at(at)
+            && can_restore
+        {
+            let sent = send(&mut stream, &Frame::LacksConfirmed(at)).await;
+            sent.map_err(ConnectionError::from)?;
+        }
         let start = start?;
         tracing::info!(
             "copying the master at {}: its log ends at {master_end}, this slave's at {}",
@@ -339,24 +356,6 @@ impl Follower<'_> {
             self.compared = self.compared.saturating_mul(16);
         }
         Err(ended)
-    }
-
-    /// A `SYNC_MASTER` that has gone on alone after a power cut has lost messages that it had acknowledged as safe.
-    fn kind_of_loss(&self, master: &MasterLog) -> Aside {
-        let log_store = self.ha.store.log_store();
-        let is_same_master = !self.ha.role.is_elected()
-            && log_store
-                .epochs()
-                .is_some_and(|own| !own.is_outdated_by(master.newest_epoch));
-        let may_go_on_alone = self.ha.config.get().store.min_in_sync_replicas <= 1;
-        match master.journaling_role {
-            Some(BrokerRole::SyncMaster)
-                if is_same_master && may_go_on_alone && !log_store.is_sync_flush() =>
-            {
-                Aside::Stranded
-            }
-            _ => Aside::Plain,
-        }
     }
 
     /// Notes what kind of master this is. If it writes a journal, the tables come from the log from now on.
@@ -382,24 +381,18 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
-        if let (Some(users), LogMismatch::Differs(at) | LogMismatch::Lost(at)) =
-            (&self.ha.users, &mismatch)
-        {
-            may_block(|| users.log_is_lost_from(*at));
-        }
-        let store = self.ha.store.clone();
-        let aside = self.lost_by_master;
+        let (ha, policy) = (self.ha.clone(), self.cut_policy);
         let cut = move || match mismatch {
             LogMismatch::Differs(at) => {
-                cut_other_records(&store, at, store.log().file_size(), Aside::Plain)
+                ha.cut_other_records(at, ha.store.log().file_size(), policy)
             }
-            LogMismatch::Lost(at) => cut_other_records(&store, at, i64::MAX, aside),
+            LogMismatch::Lost(at) => ha.cut_other_records(at, i64::MAX, policy),
             LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
                     "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \
                      at {first}): it deletes its log and copies the master's from the beginning"
                 );
-                Ok(store.log_store().begin_anew()?)
+                Ok(ha.store.log_store().begin_anew()?)
             }
             mismatch => Err(mismatch.into()),
         };

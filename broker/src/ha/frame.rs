@@ -23,10 +23,13 @@
 //! | 8 [`Frame::Restore`] | master | | | | |
 //! | 9 [`Frame::Leave`] | slave | | | | |
 //! | 10 [`UsersPart`] | master | revision | hash of the last change | 1: the last part | a part of `users.json` |
+//! | 11 [`Frame::LacksConfirmed`] | slave | offset at which the logs diverge | | | |
 //!
 //! Up to 0.1.1, brokers send 0 for a of kind 1 and c of kind 2, ignore both, and do not know kind 9. Up to 0.1.2, they
 //! send 0 for b of kind 5, and ignore it. Up to `f8771ab`, they do the same with b of kind 1, and so never get kind 10. Up to
 //! 0.1.4, they do the same with c of kind 1.
+//!
+//! Up to 0.1.5, a master closes the connection when it gets kind 11.
 //!
 //! Times are ms since the start of the master's machine.
 
@@ -172,6 +175,8 @@ pub(super) enum Frame {
     /// The slave is about to stop. The master closes the connection when sends no longer wait for it.
     Leave,
     Users(UsersPart),
+    /// Answers [`MasterLog`]: the master lacks confirmed records that the slave has from this offset on.
+    LacksConfirmed(i64),
 }
 
 /// The received bytes are not a frame. Where the next frame begins is unknown, so the connection has to be closed.
@@ -264,6 +269,7 @@ impl Frame {
             Self::StepDown => (7, 0, 0, 0, Bytes::new()),
             Self::Restore => (8, 0, 0, 0, Bytes::new()),
             Self::Leave => (9, 0, 0, 0, Bytes::new()),
+            Self::LacksConfirmed(at) => (11, *at, 0, 0, Bytes::new()),
             Self::Users(part) => (
                 10,
                 part.revision,
@@ -355,6 +361,7 @@ impl Frame {
                 is_last: c == 1,
                 bytes: payload,
             }),
+            11 => Self::LacksConfirmed(a),
             _ => return None,
         })
     }

@@ -11,7 +11,7 @@ use minimq_protocol::acl_signature::Proof;
 use minimq_store::{Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
 
-use crate::base::LogStream;
+use crate::base::{LogStream, may_block};
 
 use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
@@ -190,8 +190,13 @@ impl Replication {
             master_log.terms.has_short_lease = self.role.is_quick;
         }
         send(writing, &Frame::MasterLog(master_log)).await?;
-        let Frame::StartAt(at) = received.next(reading, self.timings.handshake_step).await? else {
-            return Err(ConnectionError::Unexpected("the offset to begin with").into());
+        let at = match received.next(reading, self.timings.handshake_step).await? {
+            Frame::StartAt(at) => at,
+            Frame::LacksConfirmed(at) => {
+                may_block(|| self.yield_to_slave(peer, at));
+                return Err(ConnectionError::Closed.into());
+            }
+            _ => return Err(ConnectionError::Unexpected("the offset to begin with").into()),
         };
         let first = log.min_offset().get().max(0);
         let end = log.max_offset().get();

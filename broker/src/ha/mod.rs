@@ -11,6 +11,7 @@
 //! | `master` | a slave's master: its addresses and state |
 //! | `range` | decides from which offset a slave copies, and whether both logs match |
 //! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
+//! | `confirmed` | no member truncates what is confirmed; a master that lacks some of it gives up its role |
 //! | `members`, `repair` | decides to copy a damaged part, to wait or to give it up; does that in a running broker |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
@@ -23,6 +24,7 @@
 //! | `report`, `promotion` | its events: from name servers, and from `mqadmin electMaster` |
 //! | `forwarding` | whether a former master passes requests on |
 
+mod confirmed;
 mod copy;
 mod exchange;
 mod feed;

@@ -5,6 +5,8 @@
 //! its slaves what they have, and copies from the one that has most, with the roles on that connection reversed. With
 //! `minInSyncReplicas` above 1 it waits for a slave of its last in-sync set; otherwise it goes on alone after [`PATIENCE`].
 //!
+//! A master that learns only from a slave that it lacks confirmed messages restarts, and then does the same (`confirmed`).
+//!
 //! Elected sets need none of this: the name servers elect a broker that lost nothing.
 
 use std::sync::OnceLock;
@@ -33,8 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct Offers {
     /// The log that continues the master's furthest, and the connection to its slave.
     best: Mutex<Option<(MasterLog, LogStream)>>,
-    /// Held by the task that gathers offers and then copies.
-    restoring: tokio::sync::Mutex<()>,
+    /// Held by the task that gathers offers and then copies, or that prepares a restart for this.
+    pub(super) restoring: tokio::sync::Mutex<()>,
     awaited_since: OnceLock<Instant>,
 }
 
@@ -140,7 +142,7 @@ impl Replication {
             return Err(ended);
         };
         tracing::warn!(
-            "a power cut had removed the log from offset {end} to {new_end}: copied it back from a slave"
+            "a power cut or a restore of its disk had removed the log from offset {end} to {new_end}: copied it back from a slave"
         );
         Ok(())
     }

@@ -80,7 +80,7 @@ impl Set {
         self.victim().filter(|_| self.has_three_copies())
     }
 
-    fn has_three_copies(&self) -> bool {
+    pub(super) fn has_three_copies(&self) -> bool {
         let Some(master) = self.master() else {
             return false;
         };

@@ -72,6 +72,8 @@ pub(super) struct Host {
     /// For the files in `config/`, which are always on the machine's disk.
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
+    /// An earlier state of its disk.
+    pub(super) snapshot: Option<SimulatedDisk>,
     pub(super) has_small_disk: bool,
     /// The confirmed records that were not read again since the disk damaged a file.
     pub(super) endangered: Vec<Victim>,
@@ -116,6 +118,7 @@ impl Host {
             model,
             scenario,
             archive,
+            snapshot: None,
             has_small_disk: false,
             endangered: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
@@ -438,6 +441,7 @@ impl Host {
     pub(super) fn replace_by_empty(&mut self) {
         self.end_process();
         self.disk = internal::disk_without_threads();
+        self.snapshot = None;
         self.folder = minimq_testkit::folder_in_memory();
     }
 }

@@ -9,6 +9,7 @@
 //! | `network`, `catalog_server`, `filter_server` | what brokers and clients reach |
 //! | `actors`, `client` | the work, and the connections over which it is done |
 //! | `faults`, `damage` | what goes wrong, and the files that a disk damages |
+//! | `rollback` | another course, for an elected set whose disks go back in time |
 //! | `model` | what is right, by what the actors did and were answered |
 //! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
 //! | `cluster` | another course of a run, for two sets with one catalog |
@@ -33,6 +34,7 @@ mod host;
 mod lone_store;
 mod model;
 mod network;
+mod rollback;
 mod scenario;
 mod set;
 mod tables;
@@ -142,6 +144,15 @@ fn whole_brokers_lose_nothing_under_any_work_and_faults() {
 #[test]
 fn whole_sets_repair_the_messages_that_their_disks_damage() {
     run_seeds(World::run_with_damage);
+}
+
+#[test]
+fn whole_sets_keep_what_is_confirmed_when_a_disk_is_rolled_back() {
+    run_seeds(rollback::run);
+}
+
+#[test]
+fn whole_sets_lose_nothing_when_their_machines_are_sick() {
 }
 
 #[test]

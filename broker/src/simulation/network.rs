@@ -228,7 +228,7 @@ impl Network {
     pub(super) fn force_election(&mut self, master: i64) {
         let set = self.elected_set();
         let change = Change::Elect {
-            epoch: set.epoch + 1,
+            epoch: minimq_protocol::internal::epoch::next_generation(set.epoch),
             master,
             in_sync: [master].into(),
         };

@@ -65,14 +65,18 @@ impl World {
 
     /// Another course, for one elected set whose disks often damage a file.
     pub(super) fn run_with_damage(mut self) {
-        let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
-            .find(|all| matches!(all[..], [only] if only.roles == Roles::Elected));
-        self.work_among_faults(scenarios.unwrap(), &[faults::damage_file as Fault; 6]);
+        self.work_in_elected_set(&[faults::damage_file as Fault; 6]);
         self.repeat(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
             let victim = hosts.find_map(|host| host.endangered.first())?;
             Some(format!("{victim:?} is never repaired"))
         });
+    }
+
+    pub(super) fn work_in_elected_set(&mut self, further_faults: &[Fault]) {
+        let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
+            .find(|all| matches!(all[..], [only] if only.roles == Roles::Elected));
+        self.work_among_faults(scenarios.unwrap(), further_faults);
     }
 
     fn work_among_faults(&mut self, scenarios: Vec<Scenario>, further_faults: &[Fault]) {

@@ -15,7 +15,9 @@
 //! | 92 | 4 | CRC-32 of 32..92; if it is wrong, the entered offset is the dispatched one |
 //! | 96 | 8 | log start: the broker has deleted no file of the log from here on |
 //! | 104 | 4 | CRC-32 of 96..104; if it is wrong, the log start is unknown |
-//! | 108 | 3988 | zeros |
+//! | 108 | 8 | confirmed offset: the broker set has confirmed the log below it |
+//! | 116 | 4 | CRC-32 of 108..116; if it is wrong, the confirmed offset is 0 |
+//! | 120 | 3976 | zeros |
 //!
 //! All fields are in one sector, so the disk writes either all or nothing.
 
@@ -32,6 +34,7 @@ use crate::small_file::read_all;
 
 const LEN: usize = 4096;
 const LOG_START_AT: usize = 96;
+const CONFIRMED_AT: usize = 108;
 const OURS: &[u8; 8] = b"mqstore1";
 
 /// The content of the file when it was read.
@@ -162,9 +165,16 @@ impl CheckpointContent {
     }
 }
 
-fn encode_log_start(start: i64) -> Vec<u8> {
-    let word = start.to_be_bytes();
+/// An offset with a checksum of its own.
+fn encode_offset(offset: i64) -> Vec<u8> {
+    let word = offset.to_be_bytes();
     [&word[..], &crc32fast::hash(&word).to_be_bytes()].concat()
+}
+
+fn parse_offset(bytes: &[u8], at: usize) -> Option<i64> {
+    let field = bytes.get(at..)?;
+    let offset = i64::from_be_bytes(*field.first_chunk()?);
+    (offset >= 0 && field.starts_with(&encode_offset(offset))).then_some(offset)
 }
 
 /// All that the file says.
@@ -173,6 +183,8 @@ pub(crate) struct CheckpointFile {
     pub(crate) content: CheckpointContent,
     /// `None` if the log was empty, or an earlier release has written the file.
     log_start: Option<i64>,
+    /// 0 if an earlier release or another broker has written the file.
+    pub(crate) confirmed: i64,
 }
 
 impl CheckpointFile {
@@ -189,12 +201,14 @@ impl CheckpointFile {
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Self {
-        let field = bytes.get(LOG_START_AT..).unwrap_or_default();
-        let start = field.first_chunk().map(|word| i64::from_be_bytes(*word));
+        let content = CheckpointContent::parse(bytes);
+        let confirmed = content
+            .flushed_offset
+            .and(parse_offset(bytes, CONFIRMED_AT));
         Self {
-            content: CheckpointContent::parse(bytes),
-            log_start: start
-                .filter(|start| *start >= 0 && field.starts_with(&encode_log_start(*start))),
+            content,
+            log_start: parse_offset(bytes, LOG_START_AT),
+            confirmed: confirmed.unwrap_or(0),
         }
     }
 
@@ -217,6 +231,7 @@ pub struct Checkpoint {
     dispatched: AtomicI64,
     entered: AtomicI64,
     log_start: AtomicI64,
+    confirmed: AtomicI64,
     counter: Arc<crate::counters::Counters>,
     written: Mutex<Option<[u8; LEN]>>,
 }
@@ -258,6 +273,7 @@ impl Checkpoint {
             dispatched: AtomicI64::new(content.dispatched_offset.unwrap_or(-1)),
             entered: AtomicI64::new(content.entered_offset.unwrap_or(-1)),
             log_start: AtomicI64::new(-1),
+            confirmed: AtomicI64::new(0),
             counter,
             written: Mutex::new(None),
         })
@@ -300,10 +316,23 @@ impl Checkpoint {
         self.log_start.load(Ordering::Acquire)
     }
 
+    pub(crate) fn raise_confirmed(&self, offset: i64) {
+        self.confirmed.fetch_max(offset, Ordering::AcqRel);
+    }
+
+    pub(crate) fn confirmed(&self) -> i64 {
+        self.confirmed.load(Ordering::Acquire)
+    }
+
     fn encode(&self) -> [u8; LEN] {
         let mut bytes = self.content().encode();
-        let start = encode_log_start(self.log_start());
-        bytes[LOG_START_AT..][..start.len()].copy_from_slice(&start);
+        for (at, offset) in [
+            (LOG_START_AT, self.log_start()),
+            (CONFIRMED_AT, self.confirmed()),
+        ] {
+            let field = encode_offset(offset);
+            bytes[at..][..field.len()].copy_from_slice(&field);
+        }
         bytes
     }
 
@@ -406,6 +435,25 @@ mod tests {
         disk.put(&root.join("checkpoint"), bytes);
         let content = Checkpoint::load(&disk, root).unwrap();
         assert_eq!(content.entered_offset, Some(600));
+    }
+
+    #[test]
+    fn the_confirmed_offset_counts_only_if_this_release_wrote_the_file_last() {
+        let (disk, _) = written();
+        let root = Path::new("/s");
+        let content = Checkpoint::load(&disk, root).unwrap();
+        let checkpoint = Checkpoint::open(&disk, root, content, Arc::default()).unwrap();
+        checkpoint.raise_confirmed(650);
+        checkpoint.raise_confirmed(640);
+        let bytes = checkpoint.encode();
+        assert_eq!(CheckpointFile::parse(&bytes).confirmed, 650);
+        let (mut of_earlier_release, mut of_rocketmq, mut corrupt) = (bytes, bytes, bytes);
+        of_earlier_release[CONFIRMED_AT..].fill(0);
+        of_rocketmq[7] = 12;
+        corrupt[CONFIRMED_AT + 5] ^= 1;
+        for bytes in [of_earlier_release, of_rocketmq, corrupt] {
+            assert_eq!(CheckpointFile::parse(&bytes).confirmed, 0);
+        }
     }
 
     #[test]

@@ -24,6 +24,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minimq_protocol::internal::epoch::{EPOCHS_PER_GENERATION, generation};
 use parking_lot::Mutex;
 
 use crate::append::whole_len;
@@ -35,10 +36,6 @@ use crate::small_file::{Sum, read_text, replace_file, reserve_room, split_sum, w
 
 /// Most epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
-
-/// A promotion continues with the next multiple of this number. An old master that does not know of the promotion adds 1 at each
-/// start, so its epochs stay below those of the new master.
-const PER_PROMOTION: i64 = 1 << 20;
 
 /// Room is kept for the file to grow by so many bytes, which is about twenty epochs.
 const GROWTH: usize = 1024;
@@ -110,7 +107,7 @@ impl EpochsContent {
             Beginning::Start => self.newest_seen + 1,
             Beginning::Promotion(elected_ms) => self
                 .promotion_time(elected_ms)
-                .saturating_mul(PER_PROMOTION),
+                .saturating_mul(EPOCHS_PER_GENERATION),
             Beginning::Elected(number) => {
                 // The others follow it, whatever it lost.
                 self.intact = true;
@@ -125,13 +122,13 @@ impl EpochsContent {
     /// earlier master was ahead.
     #[must_use]
     pub fn promotion_time(&self, now_ms: i64) -> i64 {
-        now_ms.max(self.newest_seen / PER_PROMOTION + 1)
+        now_ms.max(generation(self.newest_seen) + 1)
     }
 
     /// Whether `epoch`, which another broker knows, shows that a slave was promoted without this store's knowledge.
     #[must_use]
     pub fn is_outdated_by(&self, epoch: i64) -> bool {
-        epoch / PER_PROMOTION > self.newest_seen / PER_PROMOTION
+        generation(epoch) > generation(self.newest_seen)
     }
 
     /// Begins the epoch `number` at offset `start`.

@@ -86,6 +86,18 @@ pub fn cut_log(
     store.log_store().cut_as(point, aside)
 }
 
+/// Records that the broker set has confirmed the log up to `offset`, as far as this store has it. The next checkpoint saves that.
+pub fn raise_confirmed(store: &Store, offset: i64) {
+    let offset = offset.min(store.log().max_offset().get());
+    store.log_store().checkpoint().raise_confirmed(offset);
+}
+
+/// The offset up to which this store knows its log to be confirmed. After a crash it is that of the last checkpoint.
+#[must_use]
+pub fn confirmed(store: &Store) -> i64 {
+    store.log_store().checkpoint().confirmed()
+}
+
 /// As [`crate::read::Reader::records`], for a caller that cannot wait for the repair of a damaged record.
 ///
 /// # Errors

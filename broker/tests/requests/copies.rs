@@ -439,7 +439,10 @@ async fn a_slave_saves_messages_that_its_master_lost_and_follows_it() {
     let differs = slave.broker.start_again.cancelled();
     tokio::time::timeout(TIMEOUT, differs).await.unwrap();
     assert!(bytes(&slave) == before, "the log changed under its readers");
-    let kept = slave.folder.path().join(format!("store/cut/{common:020}"));
+    let kept = slave
+        .folder
+        .path()
+        .join(format!("store/cut/{common:020}.stranded"));
     assert!(before.ends_with(&std::fs::read(kept).unwrap()));
     let slave = slave.restart().await;
     has_all(&slave, &master).await;

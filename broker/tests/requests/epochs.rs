@@ -18,7 +18,7 @@ use super::in_sync::in_sync;
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
 /// Waits until the slave reports an error that contains these words.
-async fn trouble(slave: &Harness, words: &[&str]) {
+pub(super) async fn trouble(slave: &Harness, words: &[&str]) {
     let mut last = None;
     until_async(&words.join(", "), async || {
         last = slave.broker.master.trouble();
@@ -56,7 +56,10 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
     slave.broker.registration.changed();
     let differs = slave.broker.start_again.cancelled();
     tokio::time::timeout(TIMEOUT, differs).await.unwrap();
-    let kept = slave.folder.path().join(format!("store/cut/{common:020}"));
+    let kept = slave
+        .folder
+        .path()
+        .join(format!("store/cut/{common:020}.stranded"));
     assert_eq!(std::fs::metadata(kept).unwrap().len(), lost as u64);
     let slave = slave.restart().await;
     has_all(&slave, &master).await;

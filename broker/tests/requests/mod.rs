@@ -8,6 +8,7 @@ mod archive_reads;
 mod archiving;
 mod catalog;
 mod catching_up;
+mod confirmed;
 mod copies;
 mod costs;
 mod damaged_journal;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
+use minimq_protocol::internal::epoch::next_generation;
 
 use super::decide::{Decision, Heartbeat, Times, decide, first};
 use super::heard::{Broker, Brokers, RequestedMaster};
@@ -72,7 +73,7 @@ impl Brokers {
                             "broker {name} with brokerId={master} becomes master though it may lack acknowledged messages"
                         );
                     }
-                    let epoch = next_epoch(set, &heard);
+                    let epoch = next_epoch(set, &heard, may_lose && unclean);
                     commands.push(command(Change::Elect {
                         epoch,
                         master,
@@ -203,7 +204,7 @@ impl Brokers {
                 epoch: set.epoch,
                 version: set.version,
                 change: Change::Elect {
-                    epoch: next_epoch(set, &heard.collect()),
+                    epoch: next_epoch(set, &heard.collect(), request.force),
                     master,
                     in_sync: others.chain([master]).collect(),
                 },
@@ -264,10 +265,16 @@ impl Brokers {
     }
 }
 
-/// The number of the next epoch: greater than any that a broker of the set has heard of.
-fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heartbeat>) -> i64 {
+/// The number of the next epoch: greater than any that a broker of the set has heard of. Only in a new generation do the other
+/// members give up confirmed messages that the master lacks.
+fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heartbeat>, is_loss_chosen: bool) -> i64 {
     let newest = heard.values().map(|heard| heard.newest_epoch);
-    newest.fold(set.epoch, i64::max).saturating_add(1)
+    let newest = newest.fold(set.epoch, i64::max);
+    if is_loss_chosen {
+        next_generation(newest)
+    } else {
+        newest.saturating_add(1)
+    }
 }
 
 impl Broker {
@@ -460,7 +467,7 @@ mod tests {
         let command = ask(&mut scene, Some(0), true).unwrap().unwrap();
         scene.sets.apply(command).unwrap();
         let set = scene.sets.get("a").unwrap();
-        assert_eq!((set.epoch, set.master), (3, Some(0)));
+        assert_eq!((set.epoch, set.master), (next_generation(2), Some(0)));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub mod attributes;
 pub mod catalog;
 pub mod dedup;
+pub mod epoch;
 pub mod health;
 pub mod limits;
 pub mod remains;

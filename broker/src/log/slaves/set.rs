@@ -180,6 +180,9 @@ impl Set {
             log.set_dispatch_cap(limit.map(PhysicalOffset));
             self.limit = limit;
         }
+        if self.role.is_some() {
+            minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(now.end));
+        }
         let reason = self.why_shut();
         if self.shut_since.is_some() != reason.is_some() {
             self.shut_since = reason.is_some().then(Instant::now);

@@ -45,6 +45,8 @@ struct Recovered {
     epochs: Epochs,
     /// As it was before this start.
     checkpoint: CheckpointContent,
+    /// The confirmed offset before this start.
+    confirmed: i64,
     /// Up to this offset the queues had entries before this start, so consumers may have read the messages.
     shown: PhysicalOffset,
 }
@@ -165,6 +167,7 @@ fn recover(
         damage,
         epochs,
         checkpoint,
+        confirmed: checkpoint_file.confirmed,
         shown,
     })
 }
@@ -231,6 +234,7 @@ fn start(
         epochs,
         checkpoint: before,
         shown,
+        ..
     } = recovered;
     let end = scanned.report.end.get();
     let last_stored = match scanned.last_store_timestamp {
@@ -335,8 +339,9 @@ fn open_checkpoint(
     }
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.restart_at(end, recovered.scanned.dispatched_from);
-    // An old flushed offset after the end would make the next start trust records that are not flushed yet.
-    let is_too_high = before.flushed_offset.is_some_and(|flushed| flushed > end);
+    checkpoint.raise_confirmed(recovered.confirmed.min(end));
+    // An old offset after the end would make the next start take new records for flushed or confirmed.
+    let is_too_high = before.flushed_offset.unwrap_or(0).max(recovered.confirmed) > end;
     // Without `flushed_offset` the next start would know no tail, and would ignore `damaged` and `epochs`.
     let lacks_offset = before.flushed_offset.is_none();
     if is_too_high || lacks_offset {
