@@ -9,10 +9,10 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     AgreeRequest, GetMetaDataResponse, ReportMemberRequest, ReportMemberResponse,
 };
-use minimq_testkit::ports;
+use minimq_testkit::{Program, ports};
 use tempfile::TempDir;
 
-use super::harness::{Broker, NameServer, WAIT, with_fields};
+use super::harness::{Broker, NameServer, WAIT, program, with_fields};
 
 /// `controllerDLegerPeers` for free ports.
 pub(super) fn peers(ids: &[u64]) -> (String, Vec<String>) {
@@ -336,6 +336,11 @@ fn rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
             .count()
             == 2
     });
+    admitted(servers, index)
+}
+
+/// Waits until the name server at this index is one of three members. Returns its id in Raft.
+fn admitted(servers: &[NameServer], index: usize) -> String {
     let member = hello(servers, index)["member"].to_string();
     WAIT.until("its vote", || {
         let members = hello(servers, index)["members"].as_object()?.clone();
@@ -385,6 +390,100 @@ fn a_name_server_whose_store_was_restored_rejoins() {
     WAIT.until("it has the election again", || {
         report(&servers[follower..=follower], 0, (0, 0), None).0 > 0
     });
+}
+
+/// Flips a bit in the first record of a stopped name server's log. Returns the file and its content.
+fn corrupt_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
+    let mut files = walk(folder.path()).into_iter();
+    let log = files.find(|file| file.ends_with("n0/log")).unwrap();
+    let mut bytes = std::fs::read(&log).unwrap();
+    bytes[30] ^= 1;
+    std::fs::write(&log, &bytes).unwrap();
+    (log, bytes)
+}
+
+#[test]
+fn a_name_server_with_a_corrupt_log_keeps_the_file_and_rejoins() {
+    let (list, addrs, mut servers) = formed_group();
+    let folder = servers.remove(0).stop();
+    let (log, bytes) = corrupt_log(&folder);
+    servers.insert(0, start(folder, &list, 0, &addrs[0]));
+    servers[0].program.says("the Raft log is corrupt at byte 0");
+    assert_ne!(admitted(&servers, 0), "0");
+    assert_eq!(std::fs::read(log.with_extension("corrupt")).unwrap(), bytes);
+}
+
+#[test]
+fn a_corrupt_log_without_a_copy_is_not_replaced_by_an_empty_one() {
+    let (list, addrs) = peers(&[0, 1]);
+    let alone = format!("n0-{}", addrs[0]);
+    let servers = start_all(&alone, &addrs[..1]);
+    leader(&servers);
+    let folder = servers.into_iter().next().unwrap().stop();
+    let (log, bytes) = corrupt_log(&folder);
+    let mut refused = spawn_first(&folder, &alone, &addrs[0]);
+    assert_eq!(refused.wait().code(), Some(1));
+    refused.says("no peer to copy it from");
+    assert_eq!(std::fs::read(log).unwrap(), bytes);
+
+    // A new peer has no copy either.
+    let growing = start(folder, &list, 0, &addrs[0]);
+    let _new = start(tempfile::tempdir().unwrap(), &list, 1, &addrs[1]);
+    growing.program.says("no other name server has a copy");
+}
+
+/// Starts n0, which may end before it is ready.
+fn spawn_first(folder: &TempDir, list: &str, addr: &str) -> Program {
+    let mut command = program(folder.path(), &["--listen", addr]);
+    for set in [
+        "enableControllerInNamesrv=true",
+        "controllerDLegerSelfId=n0",
+        &format!("controllerDLegerPeers={list}"),
+    ] {
+        command.args(["--set", set]);
+    }
+    Program::spawn(command)
+}
+
+#[test]
+fn a_name_server_that_was_once_started_alone_elects_nobody_and_stops() {
+    let (list, addrs, servers) = formed_group();
+    let mut folders: Vec<TempDir> = servers.into_iter().map(NameServer::stop).collect();
+    let alone = start_all(&format!("n0-{}", addrs[0]), &addrs[..1]);
+    leader(&alone);
+    let of_real_group = ReportMemberRequest {
+        broker_name: "broker-a",
+        broker_id: 1,
+        store_id: "store 1",
+        broker_addr: "127.0.0.1:1001",
+        ha_server_addr: "127.0.0.1:2001",
+        newest_epoch: 5,
+        ..ReportMemberRequest::default()
+    };
+    let of_real_group = Command::request_with(request::REPORT_MEMBER, &of_real_group);
+    let assert_refused = |server: &NameServer, request: Command| {
+        let answer = server.peer().call(request);
+        assert!(answer.remark().contains("no majority"), "{answer:?}");
+    };
+    assert_refused(
+        &alone[0],
+        of_real_group.clone().with_ext("nameServerCount", "3"),
+    );
+    let foreign = alone.into_iter().next().unwrap().stop();
+
+    // While the others are away, it may as well be a lone name server that grows.
+    let mut foreign = [start(foreign, &list, 0, &addrs[0])];
+    leader(&foreign);
+    assert_refused(&foreign[0], of_real_group);
+    WAIT.until("a broker without epochs is admitted", || {
+        report(&foreign, 2, (0, 0), None);
+        told(&foreign)
+    });
+
+    let mut real = start(folders.remove(1), &list, 1, &addrs[1]);
+    assert_eq!(foreign[0].program.wait().code(), Some(1));
+    foreign[0].program.says("of another group than that of n1");
+    assert!(real.program.is_running());
 }
 
 fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {

@@ -94,6 +94,57 @@ fn two_empty_disks_found_no_second_cluster() {
     machines.ok("cluster status");
 }
 
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn a_master_that_returns_from_a_snapshot_of_its_disk_costs_no_message() {
+    let mut machines = Machines::three();
+    machines.ok("topic produce T before");
+    machines.node(1).kill();
+    let mut copy = Command::new("cp");
+    copy.args(["-a", "data-1", "snapshot"])
+        .current_dir(machines.folder.path());
+    assert!(copy.status().unwrap().success());
+    machines.start_again(1);
+    machines.eventually(&format!("broker elect {}", machines.broker(1)));
+    machines.node(1).says("this broker is master now");
+    machines.eventually("topic produce T after");
+    for machine in 0..3 {
+        machines.node(machine).signal(rustix::process::Signal::STOP);
+    }
+    machines.lose(1);
+    machines.node(0).kill();
+    machines.node(2).kill();
+    std::fs::rename(machines.path("snapshot"), machines.path("data-1")).unwrap();
+    machines.start_all(&[0, 1, 2], "--key cluster.key");
+    machines.eventually("topic produce T restored");
+    machines.assert_has("T", &["before", "after", "restored"]);
+}
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn a_node_that_was_once_started_alone_stops_and_leaves_the_master_in_place() {
+    let mut machines = Machines::three();
+    machines.lose(0);
+    machines.eventually("topic produce T before");
+    // Each start raises its epoch, until that is above the epoch of the others.
+    for _ in 0..2 {
+        machines.start_all(&[0], "--key cluster.key");
+        machines.node(0).stop();
+    }
+    let demotions = |machines: &mut Machines| {
+        [1, 2].map(|machine| {
+            let log = machines.node(machine).log();
+            log.matches("no longer master").count()
+        })
+    };
+    let before = demotions(&mut machines);
+    let refusal = machines.refusal(0, &[0, 1, 2], "--key cluster.key");
+    assert_says(&refusal, &["of another group", "whole data folder"]);
+    machines.eventually("topic produce T after");
+    machines.assert_has("T", &["before", "after"]);
+    assert_eq!(demotions(&mut machines), before);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_store_at_the_same_address_is_a_mistake_only_if_the_old_one_reports_again() {
     let mut machines = Machines::new(2);

@@ -204,6 +204,7 @@ pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
 /// The optional fields of a member's report.
 #[derive(Clone, Copy)]
 pub(crate) struct ReportExtras {
+    pub(crate) name_server_count: usize,
     pub(crate) cannot_write: bool,
     /// Only with `quickFailover`.
     pub(crate) allowed_silence_ms: Option<i64>,

@@ -283,6 +283,7 @@ impl Replication {
         let keys = self.config.get();
         let is_quick = self.role.is_quick && self.role.files.fails_over_quickly(&keys);
         let extras = ReportExtras {
+            name_server_count: name_servers_of(&keys).len(),
             cannot_write: self.store.log_store().gate().cannot_write(),
             allowed_silence_ms: is_quick.then(|| {
                 (MISSED_REPORTS * keys.store.broker_heartbeat_interval).max(MIN_SILENCE_MS) as i64

@@ -14,7 +14,7 @@ use minimq_protocol::header::{
     AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, RemoveMemberRequest,
     ReportMemberRequest, ReportMemberResponse,
 };
-use minimq_protocol::internal::ALLOWED_SILENCE_FIELD;
+use minimq_protocol::internal::{ALLOWED_SILENCE_FIELD, NAME_SERVER_COUNT_FIELD};
 use minimq_remoting::Answers;
 use openraft::LogIdOptionExt;
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -140,6 +140,18 @@ impl Consensus {
         let set = set.unwrap_or_default();
         let agreed = set.members.get(&report.broker_id);
         let agreed = agreed.map(|member| member.store.as_str());
+        if agreed != Some(report.store_id) && self.may_be_of_other_group(&report) {
+            if self.raft.get().is_none() {
+                return Ok(done.with_header(&ReportMemberResponse::default()));
+            }
+            let listed = request.ext.get(NAME_SERVER_COUNT_FIELD);
+            if self.is_minority_of(listed.map_or(Ok(0), str::parse)?) {
+                return refuse(
+                    "other name servers have elected the masters of this broker, and the Raft group of this one has no majority of \
+                     the name servers. Give it the whole list of peers, or correct the broker's namesrvAddr",
+                );
+            }
+        }
         let mut brokers = self.brokers.lock();
         match brokers.hear(&report, agreed, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.note_successor(&report) => {
@@ -284,7 +296,7 @@ impl Consensus {
         }
     }
 
-    fn hello(&self) -> Hello {
+    pub(super) fn hello(&self) -> Hello {
         let known = self
             .raft
             .get()

@@ -57,6 +57,7 @@ impl Consensus {
             biased;
             () = stop.cancelled() => return,
             ending = self.renew_when_unfit() => ending,
+            ending = self.end_if_foreign() => ending,
             reason = self.take_part() => Ending::of_store(reason),
             () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
@@ -199,6 +200,12 @@ impl Consensus {
         let hellos = self.ask_all().await?;
         let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
         let Some(members) = groups.find(|members| !members.is_empty()) else {
+            if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
+                return Err(format!(
+                    "{id} has given up a corrupt or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
+                     remove the Raft log of each (controllerStorePath), and start them again. Then rebuild a catalog with `mqadmin cluster init`"
+                ));
+            }
             // All peers are new, so one of them initialises the group.
             if self.peers.ids().next() == Some(self.id) {
                 let begun = raft.initialize(members_in(&hellos)).await;
@@ -388,7 +395,12 @@ impl Consensus {
 
     /// On the leader: commits the changes that follow from the brokers' reports.
     async fn write_news(&self, raft: &Raft<Types>) {
-        for command in self.news() {
+        let news = self.news();
+        // The master that a foreign group elects would depose the real one.
+        if news.is_empty() || self.is_minority_of(0) && self.find_rival().await.is_some() {
+            return;
+        }
+        for command in news {
             let text = describe(&command);
             match timeout(CHANGE_TIME, raft.client_write(AnyCommand::Set(command))).await {
                 Ok(Ok(written)) => match written.data {

@@ -6,7 +6,7 @@
 //! of both numbers and the JSON (4), the JSON. Numbers are big-endian.
 //!
 //! After a power cut the file may end with torn records that were never synced: they are cut off. Damage before
-//! something that was synced is refused: a name server that forgot its vote could elect two leaders.
+//! something that was synced voids the whole log: a name server that forgot its vote could elect two leaders.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +26,7 @@ use super::{Server, Types};
 
 const NAME: &str = "log";
 const NEXT_NAME: &str = "log.next";
+const CORRUPT_NAME: &str = "log.corrupt";
 const MAGIC: [u8; 4] = *b"mqRL";
 const HEAD_LEN: usize = 20;
 /// A file below this length is not replaced. Tests replace theirs often.
@@ -174,7 +175,7 @@ pub enum LogError {
     },
     /// Something that was synced cannot be read.
     #[error(
-        "{} is damaged at byte {at}, and this name server may have forgotten its vote. Move the file away, and start it again: it then copies the log from the other name servers",
+        "{} is damaged at byte {at}, and this name server has no peer to copy it from. Check the disk. Move the file away to start without its content, and then rebuild a catalog from the brokers' copies with `mqadmin cluster init`",
         path.join(NAME).display()
     )]
     Damaged {
@@ -183,6 +184,15 @@ pub enum LogError {
         /// Where the damage begins.
         at: usize,
     },
+}
+
+/// What becomes of a log in which something that was synced cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfCorrupt {
+    /// There is no other copy, so only an operator may give it up.
+    Refuse,
+    /// The file is renamed, and the name server joins its peers as a new member.
+    Rejoin,
 }
 
 /// The file and its content.
@@ -210,17 +220,36 @@ struct Writer {
 
 impl Log {
     /// Opens the log of this server, or begins one. `path` is for errors.
-    pub(super) fn open(folder: Box<dyn Folder>, path: PathBuf, id: u64) -> Result<Self, LogError> {
+    pub(super) fn open(
+        folder: Box<dyn Folder>,
+        path: PathBuf,
+        id: u64,
+        if_corrupt: IfCorrupt,
+    ) -> Result<Self, LogError> {
         let io_error = |source| LogError::Io {
             path: path.clone(),
             source,
         };
         let file = folder.open(NAME).map_err(io_error)?;
         let bytes = file.read().map_err(io_error)?;
-        let (mut content, end) = read(&bytes).map_err(|at| {
-            let path = path.clone();
-            LogError::Damaged { path, at }
-        })?;
+        let (mut content, end) = match read(&bytes) {
+            Ok(read) => read,
+            Err(at) => {
+                let member = ServerId(id).new_incarnation();
+                let Some(member) = member.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
+                    return Err(LogError::Damaged { path, at });
+                };
+                folder.rename(NAME, CORRUPT_NAME).map_err(io_error)?;
+                tracing::error!(
+                    "the Raft log is corrupt at byte {at}, and is kept as {}. This name server copies the log from the others as a new \
+                     member. Check the disk",
+                    path.join(CORRUPT_NAME).display()
+                );
+                let mut content = Content::default();
+                content.apply(Record::Owner(member, Server::new()));
+                (content, 0)
+            }
+        };
         let mut writer = Writer {
             folder,
             file,

@@ -6,7 +6,7 @@
 //! * `heard`: what brokers report · `news`: what the leader changes because of that
 //! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it · `room`: a full disk
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
-//! * `renewal`: how a name server that has lost its log joins again
+//! * `renewal`: how a name server that has lost its log joins again · `foreign`: why one with the log of another group stops
 //! * `campaign`: when this name server asks to lead · `routes`: when its routes cannot be trusted
 //! * `payload`: what the log carries · `catalog`: how the catalogs of clusters use it
 //!
@@ -17,6 +17,7 @@ mod campaign;
 mod catalog;
 mod decide;
 mod disk;
+mod foreign;
 mod formation;
 mod heard;
 mod log;
@@ -55,7 +56,7 @@ pub use network::{Greeting, GreetingError, greet};
 use crate::catalog::CatalogServer;
 use crate::config::NamesrvConfig;
 use disk::RealFolder;
-use log::Log;
+use log::{IfCorrupt, Log};
 use network::Network;
 use peers::{Peers, ServerId};
 use storage::Machine;
@@ -170,7 +171,11 @@ impl Consensus {
                 source,
             },
         })?;
-        let log = Arc::new(Log::open(Box::new(real), path.clone(), id.0)?);
+        let if_corrupt = match peers.ids().count() {
+            1 => IfCorrupt::Refuse,
+            _ => IfCorrupt::Rejoin,
+        };
+        let log = Arc::new(Log::open(Box::new(real), path.clone(), id.0, if_corrupt)?);
         if !checks_access && log.read(log::Content::needs_access_control) {
             let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
                           earlier settings. To do without access control, switch it off at the brokers, remove this folder \

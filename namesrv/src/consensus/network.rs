@@ -84,6 +84,13 @@ impl Hello {
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }
+
+    /// The members of its group, if it is one of them. A new member passes through earlier memberships while it copies the log.
+    pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, Server>> {
+        let member = self.member(slot);
+        self.members
+            .filter(|members| members.get(&member) == Some(&self.server))
+    }
 }
 
 /// What a name server tells a node about itself.

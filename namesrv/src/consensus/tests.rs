@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::Types;
 use super::disk::{Folder, LogFile};
-use super::log::{Content, Log, LogError, Record};
+use super::log::{Content, IfCorrupt, Log, LogError, Record};
 use super::payload::{Agreed, AnyCommand};
 use super::storage::{Machine, Storage};
 
@@ -74,7 +74,12 @@ fn disk() -> SimulatedDisk {
 }
 
 fn open(disk: &SimulatedDisk) -> Result<Log, LogError> {
-    Log::open(Box::new(SimulatedFolder(disk.clone())), path(""), 0)
+    Log::open(
+        Box::new(SimulatedFolder(disk.clone())),
+        path(""),
+        0,
+        IfCorrupt::Refuse,
+    )
 }
 
 fn storage(log: Arc<Log>) -> Storage {
@@ -273,7 +278,7 @@ fn a_log_is_used_by_one_name_server_at_a_time_and_under_its_own_id() {
     let folder = tempfile::tempdir().unwrap();
     let open = |id| {
         let real = super::disk::RealFolder::open(folder.path())?;
-        let log = Log::open(Box::new(real), folder.path().into(), id);
+        let log = Log::open(Box::new(real), folder.path().into(), id, IfCorrupt::Refuse);
         log.map_err(io::Error::other)
     };
     let log = open(1).unwrap();

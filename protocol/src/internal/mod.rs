@@ -44,5 +44,8 @@ crate::body::wire_enum! {
 /// In a member's report: as master, it may be replaced after a silence of so many ms, or soon after its connection has closed.
 pub const ALLOWED_SILENCE_FIELD: &str = "allowedSilence";
 
+/// In a member's report: to how many name servers it reports.
+pub const NAME_SERVER_COUNT_FIELD: &str = "nameServerCount";
+
 /// In a registration: the address that routes name for the set's master, whichever member that is.
 pub const MASTER_ADDRESS_FIELD: &str = "masterAddress";

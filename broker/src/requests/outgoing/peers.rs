@@ -24,7 +24,9 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::StandingReport;
-use minimq_protocol::internal::{ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD};
+use minimq_protocol::internal::{
+    ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
+};
 use minimq_remoting::Client;
 use minimq_remoting::internal::NameServers;
 use tokio::net::TcpStream;
@@ -314,6 +316,8 @@ impl Peers for RemotePeers {
         extras: ReportExtras,
     ) -> Call<Option<ReportMemberResponse<'static>>> {
         let mut request = Command::request_with(request::REPORT_MEMBER, report);
+        let count = extras.name_server_count.to_string();
+        request.ext.push(NAME_SERVER_COUNT_FIELD, &count);
         if let Some(ms) = extras.allowed_silence_ms {
             request.ext.push(ALLOWED_SILENCE_FIELD, &ms.to_string());
         }
