@@ -1,11 +1,12 @@
 //! The HTTP server for metrics and health: three pages, one request for each connection.
 
 use std::future::poll_fn;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use minimq_protocol::internal::health::{Impact, ProblemList};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +26,17 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The runtime of all monitoring servers in this process. A frozen disk blocks the threads that serve clients, and probes must be
+/// able to say so.
+pub(super) fn runtime() -> std::io::Result<&'static Runtime> {
+    static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(1).thread_name("monitoring");
+        builder.enable_all().build()
+    });
+    RUNTIME.as_ref().map_err(std::io::Error::other)
+}
 
 /// Accepts connections until `stop`.
 pub(super) async fn serve(
@@ -110,7 +122,14 @@ async fn answer(request: Request, shared: &Arc<Shared>) -> Response {
         "/healthz" => Response::text("200 OK", "ok\n"),
         "/masterz" if shared.subject().is_master() => Response::text("200 OK", "master\n"),
         "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
-        "/readyz" => readiness(&shared.subject().problems()),
+        "/readyz" => {
+            // A check may wait for the disk.
+            let subject = shared.subject();
+            let checked = tokio::task::spawn_blocking(move || readiness(&subject.problems()));
+            checked.await.unwrap_or_else(|error| {
+                Response::text("500 Internal Server Error", format!("{error}\n"))
+            })
+        }
         _ => Response::text(
             "404 Not Found",
             "there are /metrics, /healthz, /readyz and /masterz\n",

@@ -213,6 +213,7 @@ impl Monitoring {
             source,
         };
         let listener = std::net::TcpListener::bind((host, port)).map_err(cannot)?;
+        let _runtime = http::runtime().map_err(cannot)?.enter();
         let listener = Listener::try_from(listener).map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
         let mut labels = keys.labels.list().to_vec();
