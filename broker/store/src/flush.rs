@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use minimq_common::system::time_since_boot;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::checkpoint::Checkpoint;
@@ -288,9 +289,10 @@ impl Flusher {
         flushed.map(|()| answered)
     }
 
-    /// A failure shuts the gate, and the waiters hear of it.
+    /// For a store without threads, whose user plays a slow sync in the [`SyncMonitor`](crate::sync_monitor::SyncMonitor). A failure
+    /// shuts the gate, and the waiters hear of it.
     pub(crate) fn flush_if_wanted(&self) {
-        if self.is_wanted() {
+        if self.is_wanted() && !self.log.syncs.is_running() {
             let _ = self.flush();
         }
     }
@@ -307,23 +309,33 @@ impl Flusher {
         }
         let counters = &self.log.counters;
         let begun = Instant::now();
-        for file in self.log.files_in(from, to) {
-            file.map_for_reading(from, to);
-            if let Err(error) = file.sync_range(from, to) {
-                add(&counters.flush_failures, 1);
-                return Err(self.gate.fail(&file.path, format!("sync failed: {error}")));
-            }
+        let bytes = u64::try_from(to - from).unwrap_or(0);
+        // The time of a store without threads is simulated.
+        let is_timed = !self.log.disk.is_without_threads();
+        let sync = is_timed.then(|| self.log.syncs.start(time_since_boot(), bytes));
+        let synced = self.sync_range(from, to);
+        if let Some(sync) = sync {
+            self.log.syncs.finish(sync, time_since_boot());
         }
+        synced?;
         let nanos = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         add(&counters.flushes, 1);
         add(&counters.flush_nanos, nanos);
-        add(
-            &counters.flushed_bytes,
-            u64::try_from(to - from).unwrap_or(0),
-        );
+        add(&counters.flushed_bytes, bytes);
         counters.flush_nanos_max.fetch_max(nanos, Ordering::Relaxed);
         self.checkpoint.set_flushed(to, store_timestamp);
         self.log.set_flushed(to);
+        Ok(())
+    }
+
+    fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
+        for file in self.log.files_in(from, to) {
+            file.map_for_reading(from, to);
+            if let Err(error) = file.sync_range(from, to) {
+                add(&self.log.counters.flush_failures, 1);
+                return Err(self.gate.fail(&file.path, format!("sync failed: {error}")));
+            }
+        }
         Ok(())
     }
 
@@ -379,9 +391,11 @@ impl Flusher {
             }
             if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
                 last_checkpoint = Instant::now();
+                let sync = self.log.syncs.start(time_since_boot(), 0);
                 if let Err(error) = self.checkpoint.write_if_changed() {
                     tracing::warn!(%error, "the checkpoint could not be written");
                 }
+                self.log.syncs.finish_untimed(sync);
             }
         }
     }

@@ -24,12 +24,13 @@ struct Reasons {
     failure: Option<Arc<Refusal>>,
     disk_full: Option<Arc<Refusal>>,
     dispatch: Option<Arc<Refusal>>,
+    disk_hung: Option<Arc<Refusal>>,
 }
 
 /// The kinds of reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shut {
-    /// A write, a sync or the dispatch has failed.
+    /// A write, a sync or the dispatch has failed, or the disk hangs.
     Failure,
     /// See [`Gate::set_slave`].
     Slave,
@@ -45,6 +46,7 @@ impl Reasons {
             (Shut::Failure, &self.failure),
             (Shut::Slave, &self.slave),
             (Shut::FewCopies, &self.few_copies),
+            (Shut::Failure, &self.disk_hung),
             (Shut::DiskFull, &self.disk_full),
             (Shut::Failure, &self.dispatch),
         ];
@@ -79,6 +81,13 @@ impl Gate {
     pub fn set_disk_full(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.disk_full = refusal.map(Arc::new);
+        self.update(&reasons);
+    }
+
+    /// Shuts the gate while the disk does not answer. `None` opens it again.
+    pub(crate) fn set_disk_hung(&self, refusal: Option<Refusal>) {
+        let mut reasons = self.reasons.write();
+        reasons.disk_hung = refusal.map(Arc::new);
         self.update(&reasons);
     }
 

@@ -20,6 +20,7 @@ pub use crate::retention::cleaner::FileAges;
 pub use crate::scrub::ScrubPass;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
+pub use crate::sync_monitor::{RunningSync, SyncMonitor};
 pub use crate::verify::verify_and_show;
 
 use std::path::PathBuf;
@@ -35,6 +36,17 @@ use crate::{
 #[must_use]
 pub fn check_counters(store: &Store) -> &CheckCounters {
     &store.log().check_counters
+}
+
+/// The running and the recent syncs of the log.
+#[must_use]
+pub fn sync_monitor(store: &Store) -> &SyncMonitor {
+    &store.log().syncs
+}
+
+/// Refuses producers while the disk hangs; `None` admits them again.
+pub fn set_disk_hung(store: &Store, refusal: Option<crate::Refusal>) {
+    store.log_store().gate().set_disk_hung(refusal);
 }
 
 /// The names and present values of all counters.

@@ -109,6 +109,7 @@ mod sizes;
 mod small_file;
 #[doc(hidden)]
 pub mod store;
+mod sync_monitor;
 #[doc(hidden)]
 pub mod verify;
 

@@ -8,6 +8,7 @@ pub mod health;
 pub mod limits;
 pub mod remains;
 pub mod request_traits;
+pub mod sickness;
 pub mod sql;
 pub mod verdicts;
 

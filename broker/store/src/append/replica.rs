@@ -6,6 +6,8 @@
 //! can become a master.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use minimq_protocol::message::{
     BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RecordRef, TOTAL_SIZE_AT, VerifyBody,
@@ -246,9 +248,13 @@ impl Appender {
             let file_end = PhysicalOffset(current.file.end());
             return Ok(ReplicaAppended::CrossesFile { file_end });
         };
+        self.held_since
+            .store(self.uptime_ms(Instant::now()), Ordering::Relaxed);
         memory.copy_from_slice(bytes);
         current.writer.advance(bytes.len());
-        current.publish().map_err(AppendError::NoNextFile)?;
+        let published = current.publish();
+        self.held_since.store(0, Ordering::Relaxed);
+        published.map_err(AppendError::NoNextFile)?;
         let end = current.at();
         let stored = count(&mut state.queues, self.log.last_store_timestamp());
         self.log.publish(end, stored);

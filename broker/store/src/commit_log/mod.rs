@@ -36,6 +36,7 @@ use crate::offset::PhysicalOffset;
 use crate::recent_records::RecentRecords;
 use crate::region::Published;
 use crate::signal::Signal;
+use crate::sync_monitor::SyncMonitor;
 
 const AVERAGED_FLUSHES: i64 = 32;
 
@@ -57,6 +58,7 @@ pub struct CommitLog {
     pub(crate) folders: LogFolders,
     pub(crate) counters: Arc<Counters>,
     pub(crate) check_counters: CheckCounters,
+    pub(crate) syncs: SyncMonitor,
     pub(crate) recent_records: RecentRecords,
     checkpoint: Arc<Checkpoint>,
     file_size: i64,
@@ -95,6 +97,7 @@ impl CommitLog {
             folders: LogFolders::of(config),
             counters,
             check_counters: CheckCounters::default(),
+            syncs: SyncMonitor::default(),
             recent_records: RecentRecords::default(),
             file_size: config.mapped_file_size_commit_log as i64,
             hot_window: i64::try_from(config.hot_window_bytes).unwrap_or(i64::MAX),

@@ -1,0 +1,180 @@
+//! Measures the syncs of the log: how long the running ones have waited, and how long the last ones took.
+//!
+//! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use minimq_protocol::internal::sickness::SyncTimes;
+use parking_lot::Mutex;
+
+/// A sync counts as waiting only after the time that its bytes need on a disk that writes 10 MB/s.
+const NANOS_PER_BYTE: u64 = 100;
+/// Syncs that start within this time are summed up together, since there may be thousands a second.
+const BUCKET: Duration = Duration::from_millis(250);
+/// [`SyncTimes`] cover at least this time and this number of syncs, so that a short stall does not decide them.
+const MIN_WINDOW: Duration = Duration::from_secs(3);
+const MIN_SYNCS: u32 = 3;
+/// Older syncs say nothing about the disk now.
+const MAX_AGE: Duration = Duration::from_secs(30);
+
+/// The running and the recent syncs of one store.
+#[derive(Debug, Default)]
+pub struct SyncMonitor(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// When each running sync should have ended.
+    running: Vec<Duration>,
+    /// The oldest first.
+    buckets: VecDeque<Bucket>,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    start: Duration,
+    end: Duration,
+    syncs: u32,
+    total: Duration,
+    min: Duration,
+}
+
+/// A sync that has started. It runs until this is given to [`SyncMonitor::finish`].
+#[derive(Debug)]
+#[must_use]
+pub struct RunningSync {
+    /// When it started.
+    pub start: Duration,
+    due: Duration,
+}
+
+impl SyncMonitor {
+    /// A sync of so many bytes starts.
+    pub fn start(&self, now: Duration, bytes: u64) -> RunningSync {
+        let due = now + Duration::from_nanos(bytes.saturating_mul(NANOS_PER_BYTE));
+        self.0.lock().running.push(due);
+        RunningSync { start: now, due }
+    }
+
+    /// A sync of the log has ended.
+    pub fn finish(&self, sync: RunningSync, now: Duration) {
+        let (start, time) = (sync.start, now.saturating_sub(sync.start));
+        self.finish_untimed(sync);
+        let buckets = &mut self.0.lock().buckets;
+        match buckets.back_mut() {
+            Some(last) if start < last.start + BUCKET => {
+                last.end = now;
+                last.syncs += 1;
+                last.total += time;
+                last.min = last.min.min(time);
+            }
+            _ => {
+                buckets.retain(|bucket| bucket.end + MAX_AGE >= now);
+                buckets.push_back(Bucket {
+                    start,
+                    end: now,
+                    syncs: 1,
+                    total: time,
+                    min: time,
+                });
+            }
+        }
+    }
+
+    /// Other work has ended that holds up the syncs of the log while it runs, but does not show how long they take.
+    pub(crate) fn finish_untimed(&self, sync: RunningSync) {
+        let running = &mut self.0.lock().running;
+        if let Some(index) = running.iter().position(|due| *due == sync.due) {
+            running.swap_remove(index);
+        }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        !self.0.lock().running.is_empty()
+    }
+
+    /// How long the oldest running sync is overdue.
+    pub fn stall(&self, now: Duration) -> Duration {
+        let oldest = self.0.lock().running.iter().copied().min();
+        oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
+    }
+
+    /// `None` if there were too few syncs.
+    pub fn times(&self, now: Duration) -> Option<SyncTimes> {
+        let buckets = &self.0.lock().buckets;
+        let end = buckets.back()?.end;
+        let (mut syncs, mut min, mut means) = (0, Duration::MAX, Vec::new());
+        let newest_first = buckets.iter().rev();
+        for bucket in newest_first.take_while(|bucket| bucket.end + MAX_AGE >= now) {
+            syncs += bucket.syncs;
+            min = min.min(bucket.min);
+            means.push(bucket.total / bucket.syncs);
+            if syncs >= MIN_SYNCS && bucket.start + MIN_WINDOW <= end {
+                // Each bucket has the same weight. Otherwise a moment of quick syncs would outweigh seconds of slow ones.
+                means.sort();
+                return Some(SyncTimes {
+                    median_us: means[means.len() / 2].as_micros() as i64,
+                    min_us: min.as_micros() as i64,
+                });
+            }
+        }
+        None
+    }
+
+    /// Discards the times of the finished syncs.
+    pub fn reset_times(&self) {
+        self.0.lock().buckets.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Runs syncs of `each_ms` one after the other.
+    fn run(monitor: &SyncMonitor, during_ms: std::ops::Range<u32>, each_ms: u32) {
+        for start in during_ms.step_by(each_ms as usize) {
+            monitor.finish(monitor.start(start * MS, 0), (start + each_ms) * MS);
+        }
+    }
+
+    fn min_and_median_ms(monitor: &SyncMonitor, now_ms: u32) -> Option<(i64, i64)> {
+        let times = monitor.times(now_ms * MS)?;
+        Some((times.min_us / 1000, times.median_us / 1000))
+    }
+
+    #[test]
+    fn the_minimum_rises_only_after_3_s_of_slow_syncs_and_the_median_sooner() {
+        let monitor = SyncMonitor::default();
+        run(&monitor, 0..2_000, 1);
+        assert_eq!(min_and_median_ms(&monitor, 2_000), None);
+        run(&monitor, 2_000..4_000, 100);
+        assert_eq!(min_and_median_ms(&monitor, 4_000), Some((1, 100)));
+        run(&monitor, 4_000..5_300, 100);
+        assert_eq!(min_and_median_ms(&monitor, 5_300), Some((100, 100)));
+        assert_eq!(min_and_median_ms(&monitor, 40_000), None, "too old");
+    }
+
+    #[test]
+    fn one_long_sync_does_not_raise_the_minimum() {
+        let monitor = SyncMonitor::default();
+        run(&monitor, 0..1_000, 1);
+        run(&monitor, 1_000..6_000, 5_000);
+        assert_eq!(min_and_median_ms(&monitor, 6_000).unwrap().0, 1);
+    }
+
+    #[test]
+    fn a_large_sync_has_more_time_before_it_stalls() {
+        let monitor = SyncMonitor::default();
+        let large = monitor.start(Duration::ZERO, 100_000_000);
+        assert_eq!(monitor.stall(9_000 * MS), Duration::ZERO);
+        let small = monitor.start(9_000 * MS, 0);
+        assert_eq!(monitor.stall(12_000 * MS), 3_000 * MS);
+        monitor.finish_untimed(small);
+        assert_eq!(monitor.stall(12_000 * MS), 2_000 * MS);
+        monitor.finish(large, 12_000 * MS);
+        assert_eq!(monitor.stall(13_000 * MS), Duration::ZERO);
+    }
+}
