@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures_util::future::OptionFuture;
 use minimq_store::commit_log::scanner::LONGEST_RECORD;
 use minimq_store::internal::DamageState;
 use minimq_store::{
@@ -28,6 +29,9 @@ use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_ze
 
 /// How long connecting to the master, or its answer to a request, may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// A slave keeps copying while its disk syncs, up to so many bytes. With a slow disk it would otherwise fall ever further behind, and
+/// be of no use when another member fails.
+const MAX_UNSYNCED: i64 = 32 << 20;
 /// Interval of the progress messages in the broker's log while the slave catches up.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -214,6 +218,8 @@ pub(super) struct LogCopy<'b> {
     has_caught_up: bool,
     /// The master knows [`Frame::Leave`], and has not got it yet.
     may_leave: bool,
+    /// Fires when the sync has ended that the next acknowledgement waits for.
+    sync: Option<oneshot::Receiver<()>>,
 }
 
 impl<'b> LogCopy<'b> {
@@ -256,6 +262,7 @@ impl<'b> LogCopy<'b> {
             hole: None,
             is_compared: false,
             has_caught_up: false,
+            sync: None,
         }
     }
 
@@ -309,16 +316,14 @@ impl<'b> LogCopy<'b> {
                 self.ha.master.set_trouble(None);
             }
             decoded?;
-            // A slow disk must not end the lease. The next heartbeat gets the answer about the rest.
-            let timeout = if self.ha.role.is_elected() {
-                self.lease / RENEWALS_PER_LEASE
-            } else {
-                Duration::MAX
-            };
-            let end = self.ha.safe_end(timeout).await;
+            // A slow disk must not end the lease.
+            let renewal = self.lease / RENEWALS_PER_LEASE;
+            let end = self.durable_end(renewal).await;
             // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
-            // an acknowledgement for each heartbeat.
-            let is_due = end > self.last_ack.0 || matches!(self.protocol, Protocol::Frames { .. });
+            // an acknowledgement for each heartbeat, unless one is about to follow a sync.
+            let is_expected = matches!(self.protocol, Protocol::Frames { .. })
+                && (self.sync.is_none() || self.last_ack.1.elapsed() >= renewal);
+            let is_due = end > self.last_ack.0 || is_expected;
             if self.is_compared && is_due {
                 self.acknowledge(&mut stream, end).await?;
             }
@@ -333,12 +338,30 @@ impl<'b> LogCopy<'b> {
         }
     }
 
+    /// The end of the log that may be acknowledged now. Waits for the disk only beyond [`MAX_UNSYNCED`], and at most for `timeout`.
+    async fn durable_end(&mut self, timeout: Duration) -> i64 {
+        let store = &self.ha.store;
+        let end = store.log().max_offset();
+        if !store.log_store().is_sync_flush() {
+            return end.get();
+        }
+        if end.get() - store.log().flushed_offset().get() > MAX_UNSYNCED {
+            self.ha.safe_end(timeout).await;
+        }
+        let flushed = store.log().flushed_offset();
+        // After a failure no sync follows.
+        if flushed < end && self.sync.is_none() && store.log_store().gate().failure().is_none() {
+            self.sync = Some(self.ha.when_flushed(flushed.plus(1)));
+        }
+        flushed.get()
+    }
+
     fn has_grown_or_lacks_nothing(&self) -> bool {
         let end = self.ha.store.log().max_offset().get();
         end > self.start.own.end || end >= self.master_end
     }
 
-    /// Waits for bytes, and repeats the last acknowledgement as a heartbeat while none arrive.
+    /// Waits for bytes or for the end of a sync, and repeats the last acknowledgement as a heartbeat while none arrive.
     async fn read(
         &mut self,
         stream: &mut LogStream,
@@ -363,6 +386,10 @@ impl<'b> LogCopy<'b> {
                     continue;
                 }
                 () = self.users.edited() => return Ok(()),
+                Some(_) = OptionFuture::from(self.sync.as_mut()) => {
+                    self.sync = None;
+                    return Ok(());
+                }
                 read = tokio::time::timeout_at(until, stream.read_buf(received)) => read,
             };
             match read {
@@ -592,11 +619,16 @@ impl Replication {
         if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {
             return end.get();
         }
+        // If the flush failed, `flushed_offset` has not moved.
+        let _ = tokio::time::timeout(timeout, self.when_flushed(end)).await;
+        store.log().flushed_offset().get()
+    }
+
+    /// Fires when the log is on disk up to `end`, or when that has failed or timed out.
+    fn when_flushed(&self, end: PhysicalOffset) -> oneshot::Receiver<()> {
         let (done, flushed) = oneshot::channel();
         let waiter = move |_: FlushOutcome| _ = done.send(());
-        store.wait_flushed(end, Box::new(waiter));
-        // If the flush failed, `flushed_offset` has not moved.
-        let _ = tokio::time::timeout(timeout, flushed).await;
-        store.log().flushed_offset().get()
+        self.store.wait_flushed(end, Box::new(waiter));
+        flushed
     }
 }
