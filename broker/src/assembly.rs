@@ -235,7 +235,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         uses [config, identity, clock, store, log, topics, groups, offsets, delay, slaves, master,
             role, forwarding, registration, metadata, waiting, positions, peers, account, access,
             stopping, start_again, tasks],
-        starts_empty [repair_trouble, offers],
+        starts_empty [diagnosis, repair_trouble, offers],
         timings,
         users: SetUsers::open(access.as_ref(), &log, &keys),
     });

@@ -10,13 +10,18 @@ use minimq_store::Shut;
 use minimq_store::internal::{deleted_log_file, disk_warning, log_losses};
 
 use crate::base::name_servers_of;
-use crate::ha::rival_text;
+use crate::ha::{Sickness, rival_text};
 use crate::services::Broker;
 
 impl Broker {
     /// All that is wrong with this broker.
     pub(crate) fn check_health(&self) -> ProblemList {
         let mut problems = ProblemList::default();
+        // The other checks would wait for the disk too.
+        if self.replication.disk_hangs() {
+            problems.extend([self.replication.describe(Sickness::HungDisk)]);
+            return problems;
+        }
         if self.stopping.is_cancelled() {
             problems.add(NotReady, Kind::Server, Some("the broker is stopping"));
             return problems;
@@ -37,6 +42,8 @@ impl Broker {
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
+        let sickness = self.replication.sickness();
+        problems.extend(sickness.map(|sickness| self.replication.describe(sickness)));
         if let Some(of_node) = self.node_problems.get() {
             problems.extend(of_node.borrow().problems.clone());
         }

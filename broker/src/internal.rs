@@ -59,6 +59,8 @@ pub struct Membership {
     pub is_master: bool,
     /// The name servers count it as in sync.
     pub is_in_sync: bool,
+    /// Its health names a problem of its disk or its network.
+    pub is_sick: bool,
     /// How many members they count as in sync.
     pub in_sync: usize,
     /// `minInSyncReplicas`.
@@ -83,6 +85,7 @@ pub fn membership(running: &Running) -> Membership {
         has_role: broker.role.is_known() && broker.role.epoch() > 0,
         is_master: !keys.is_slave(),
         is_in_sync: in_sync.contains(&broker.identity.id),
+        is_sick: broker.replication.sickness().is_some(),
         in_sync: in_sync.len(),
         required: keys.store.min_in_sync_replicas,
         standing: broker.catalog.standing(),

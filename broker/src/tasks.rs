@@ -38,6 +38,7 @@ impl Broker {
             Box::pin(export_tables(self.clone())),
             Box::pin(self.replication.clone().tell_replaced_master()),
             Box::pin(sample_statistics(self.clone())),
+            Box::pin(self.replication.clone().watch_sickness()),
             Box::pin(watch_access(self.clone())),
             Box::pin(enforce_withdrawals(self.clone())),
         ]);

@@ -29,7 +29,7 @@ pub(crate) use names::check_length;
 pub(crate) use ordered_watch::OrderedWatch;
 pub(crate) use peers::{
     Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, RegistrationExtras,
-    ReportExtras, Target, TopicReader, TopicReaders, account_of, client_of,
+    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders, account_of, client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;

@@ -15,6 +15,7 @@ use minimq_protocol::header::{
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::sickness::{Verdict, Vitals};
 use minimq_remoting::internal::NameServers;
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -160,7 +161,7 @@ pub(crate) trait Peers: Send + Sync {
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
         extras: ReportExtras,
-    ) -> Call<Option<ReportMemberResponse<'static>>>;
+    ) -> Call<Option<ReportAnswer>>;
 
     /// Sends one step of a handover to the old master. Returns the end of its log.
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64>;
@@ -208,6 +209,14 @@ pub(crate) struct ReportExtras {
     pub(crate) cannot_write: bool,
     /// Only with `quickFailover`.
     pub(crate) allowed_silence_ms: Option<i64>,
+    pub(crate) vitals: Vitals,
+}
+
+/// A name server's answer to a member's report.
+pub(crate) struct ReportAnswer {
+    pub(crate) header: ReportMemberResponse<'static>,
+    /// Only from the leader.
+    pub(crate) verdict: Option<Verdict>,
 }
 
 /// The optional fields of a registration.

@@ -156,7 +156,8 @@ minimq_common::config! {
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
         /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a `SYNC_MASTER` for this
         /// long. Raise the limit if short network stalls remove slaves from the in-sync set. With `enableControllerMode` and without
-        /// `brokerRole`, the default is 2000. With `quickFailover` it is 1500.
+        /// `brokerRole`, the default is 2000. With `quickFailover` it is 1500. In an elected set, a slave that still answers gets at
+        /// least 2500.
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.

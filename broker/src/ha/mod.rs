@@ -18,6 +18,7 @@
 //! | `slave_access` | whether a slave may copy the log |
 //! | `users` | slaves get their master's users and policies |
 //! | `status` | the state of replication for operators |
+//! | `sickness` | whether this broker's disk hangs or is slow |
 //! | `role` | whether this broker is master or slave: a pure state machine |
 //! | `transition` | carries out its actions |
 //! | `role_files` | keeps a role that a command has assigned |
@@ -43,6 +44,7 @@ mod report;
 mod restore;
 mod role;
 mod role_files;
+mod sickness;
 #[cfg(test)]
 mod simulated_copies;
 #[cfg(test)]
@@ -79,6 +81,7 @@ pub(crate) use members::{LONGEST_COPY, Members, Remedy, own_copy};
 pub(crate) use promotion::CATCH_UP;
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
+pub(crate) use sickness::Sickness;
 pub(crate) use transition::{Role, rival_text};
 pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
 
@@ -114,6 +117,7 @@ pub(crate) struct Replication {
     /// Why a damaged part of the log is not repaired yet.
     pub(crate) repair_trouble: Mutex<Option<String>>,
     pub(crate) offers: restore::Offers,
+    pub(crate) diagnosis: sickness::Diagnosis,
     pub(crate) stopping: CancellationToken,
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,

@@ -12,8 +12,8 @@ use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_store::{StoreError, StoreRole};
 use tokio::time::Instant;
 
-use crate::base::ReportExtras;
 use crate::base::{PeerError, Target, boot_time, name_servers_of};
+use crate::base::{ReportAnswer, ReportExtras};
 
 use super::master::Places;
 use super::role::{Agreed, Event, Phase};
@@ -29,15 +29,13 @@ const MIN_SILENCE_MS: u64 = 1_500;
 /// Clocks that differ by more are named in the log, ms. `mqadmin clusterDiagnose` allows the same.
 const CLOCKS_APART_MS: u64 = 5_000;
 
-type ReportAnswer = Result<Option<ReportMemberResponse<'static>>, PeerError>;
-
 /// The end of one report.
 struct Reported {
     server: String,
     /// The epoch that it named.
     epoch: i64,
     asked_ms: i64,
-    answer: ReportAnswer,
+    answer: Result<Option<ReportAnswer>, PeerError>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -181,7 +179,10 @@ impl Replication {
             answer,
         } = reported;
         let reply = match answer {
-            Ok(Some(header)) => {
+            Ok(Some(ReportAnswer { header, verdict })) => {
+                if let Some(verdict) = verdict {
+                    self.diagnosis.set_verdict(verdict);
+                }
                 if let Some(time) = header.time {
                     logged.compare_clocks(&server, time, (asked_ms, self.clock.now_ms()));
                 }
@@ -191,6 +192,7 @@ impl Replication {
                 if let Some(agreed) = agreed_in(header)
                     && self.check_users_for(&agreed)
                 {
+                    self.yield_if_disk_hangs(&agreed);
                     self.role.post(Event::Agreed(agreed));
                 }
                 Reply::Taken
@@ -211,6 +213,18 @@ impl Replication {
         };
         logged.replies.insert(server, reply);
         self.note_election_trouble(logged);
+    }
+
+    /// [`Event::Agreed`] waits until its epoch is on disk. Meanwhile a replaced master would neither forward requests nor be in the routes.
+    fn yield_if_disk_hangs(&self, agreed: &Agreed) {
+        if let Some((id, master)) = agreed.master.clone()
+            && id != self.identity.id
+            && !self.config.get().is_slave()
+            && self.disk_hangs()
+        {
+            let epoch = agreed.epoch;
+            self.role.post(Event::Replaced { epoch, id, master });
+        }
     }
 
     fn note_election_trouble(&self, logged: &mut Logged) {
@@ -252,6 +266,7 @@ impl Replication {
             )
         };
         let leads = phase == Phase::Leading && !self.config.get().is_slave();
+        self.slaves.set_slow(self.diagnosis.verdict().slow);
         let proposal = leads.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let own = std::iter::once(self.identity.id);
@@ -288,6 +303,7 @@ impl Replication {
             allowed_silence_ms: is_quick.then(|| {
                 (MISSED_REPORTS * keys.store.broker_heartbeat_interval).max(MIN_SILENCE_MS) as i64
             }),
+            vitals: self.vitals(),
         };
         let asked_ms = self.clock.now_ms();
         let call = |server: String| {

@@ -98,7 +98,10 @@ impl Replication {
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         let received_at = self.master.progress.0.lock().received_at;
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
-        is_silent || self.master.why_no_copy().is_some() || self.why_behind().is_some()
+        // Its master does not wait for a sick slave, even if that keeps up.
+        let is_spared =
+            self.sickness().is_some() && !self.role.in_sync().contains(&self.identity.id);
+        is_silent || is_spared || self.master.why_no_copy().is_some() || self.why_behind().is_some()
     }
 
     /// A master's view of its slaves, or a slave's view of its own copy.

@@ -277,7 +277,7 @@ impl Replication {
             }
             Action::Drain => {
                 tracing::info!(
-                    "this master hands over: it stops, it cannot write, or an administrator wants another one"
+                    "this master hands over: it stops, it cannot write, its disk is slow, or an administrator wants another one"
                 );
                 let end = self.store.log_store().settled_end();
                 // Sends wait for the disk first, and only a master can confirm them afterwards.

@@ -11,6 +11,7 @@ mod dedup;
 mod messages;
 mod quotas;
 mod replication;
+mod sickness;
 mod start;
 mod state;
 mod store;
@@ -63,6 +64,11 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
+        sickness::figures(self, series)?;
+        // The other parts would wait for the disk, and the whole scrape would fail.
+        if self.replication.disk_hangs() {
+            return Ok(());
+        }
         PARTS.iter().try_for_each(|part| part(self, series))?;
         self.proxy
             .get()

@@ -426,6 +426,7 @@ pub(super) fn mend_all(set: &mut Set) {
     set.model.get().is_filter_server_away = false;
     for host in &mut set.hosts {
         host.set_capacity(None);
+        host.syncs.heal();
         if !host.is_up() {
             host.start();
         }

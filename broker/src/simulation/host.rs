@@ -33,6 +33,7 @@ use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
 use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Roles, Scenario};
+use super::sickness::Syncs;
 use super::{Shared, catalog_server, now_ms};
 
 /// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
@@ -75,6 +76,7 @@ pub(super) struct Host {
     /// An earlier state of its disk.
     pub(super) snapshot: Option<SimulatedDisk>,
     pub(super) has_small_disk: bool,
+    pub(super) syncs: Syncs,
     /// The confirmed records that were not read again since the disk damaged a file.
     pub(super) endangered: Vec<Victim>,
     clock: Clock,
@@ -120,6 +122,7 @@ impl Host {
             archive,
             snapshot: None,
             has_small_disk: false,
+            syncs: Syncs::default(),
             endangered: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
@@ -369,14 +372,17 @@ impl Host {
             return;
         }
         runtime.block_on(async {
+            let may_flush = self.syncs.advance(&broker.store);
             // A full disk fails here, and the threads of a store would try again.
-            let _ = internal::do_background_work(&broker.store, checkpoint);
+            let _ = internal::do_background_work(&broker.store, checkpoint && may_flush);
+            broker.replication.check_sickness();
             broker
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);
             tokio::time::sleep(tick).await;
             // Otherwise no power cut could fall between an append and its flush.
             if !self.scenario.relies_on_flush() {
+                self.syncs.advance(&broker.store);
                 let _ = internal::do_background_work(&broker.store, false);
             }
         });
@@ -416,6 +422,7 @@ impl Host {
         let node = self.network.get().nodes[self.node()].take();
         node.into_iter().for_each(Node::close);
         self.stall = None;
+        self.syncs.abort();
         if let Some(Process {
             runtime, broker, ..
         }) = self.process.take()

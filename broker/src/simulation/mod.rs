@@ -10,6 +10,7 @@
 //! | `actors`, `client` | the work, and the connections over which it is done |
 //! | `faults`, `damage` | what goes wrong, and the files that a disk damages |
 //! | `rollback` | another course, for an elected set whose disks go back in time |
+//! | `sickness` | another course, with slow and hung disks and links that work one way |
 //! | `model` | what is right, by what the actors did and were answered |
 //! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
 //! | `cluster` | another course of a run, for two sets with one catalog |
@@ -37,6 +38,7 @@ mod network;
 mod rollback;
 mod scenario;
 mod set;
+mod sickness;
 mod tables;
 mod world;
 
@@ -153,6 +155,7 @@ fn whole_sets_keep_what_is_confirmed_when_a_disk_is_rolled_back() {
 
 #[test]
 fn whole_sets_lose_nothing_when_their_machines_are_sick() {
+    run_seeds(sickness::run);
 }
 
 #[test]

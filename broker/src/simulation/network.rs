@@ -30,8 +30,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportExtras,
-    Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportAnswer,
+    ReportExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 use crate::log::records::read_bytes;
@@ -44,7 +44,7 @@ use super::scenario::{INNER_ACCOUNT, PASSWORD, Roles, Scenario};
 use super::{Shared, now_ms};
 
 const MAX_BROKERS: usize = 4;
-/// Stands for all name servers in [`Network::apart`].
+/// Stands for all name servers in a partition.
 pub(super) const NAME_SERVERS: usize = MAX_BROKERS;
 /// The node of all clients, which reaches every broker.
 pub(super) const CLIENTS: usize = NAME_SERVERS + 1;
@@ -135,8 +135,10 @@ pub(super) struct Network {
     pub(super) nodes: [Option<Node>; MAX_BROKERS],
     /// The sets that have started. The name servers go on listing a broker that is down, as they do after a power cut.
     pub(super) scenarios: Vec<Scenario>,
-    /// The pairs that do not reach each other, the lower number first.
-    apart: BTreeSet<(usize, usize)>,
+    /// The pairs in which the first cannot use connections that it opens to the second.
+    blocked: BTreeSet<(usize, usize)>,
+    /// The pairs in which no bytes get from the first to the second.
+    muted: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
     stalled: Vec<Waker>,
     pub(super) leader: CatalogServer,
@@ -156,7 +158,16 @@ fn number_in(address: &str) -> usize {
 
 impl Network {
     pub(super) fn divide(&mut self, one: usize, other: usize) {
-        self.apart.insert((one.min(other), one.max(other)));
+        self.mute(one, other);
+        self.mute(other, one);
+    }
+
+    pub(super) fn block(&mut self, caller: usize, callee: usize) {
+        self.blocked.insert((caller, callee));
+    }
+
+    pub(super) fn mute(&mut self, from: usize, to: usize) {
+        self.muted.insert((from, to));
     }
 
     /// The name servers see the end of the connection on which this node reports.
@@ -165,16 +176,24 @@ impl Network {
     }
 
     pub(super) fn heal(&mut self) {
-        self.apart.clear();
+        self.blocked.clear();
+        self.muted.clear();
         self.stalled.drain(..).for_each(Waker::wake);
     }
 
     pub(super) fn is_whole(&self) -> bool {
-        self.apart.is_empty()
+        self.blocked.is_empty() && self.muted.is_empty()
     }
 
-    pub(super) fn reaches(&self, one: usize, other: usize) -> bool {
-        !self.apart.contains(&(one.min(other), one.max(other)))
+    /// Whether a request and its answer arrive.
+    pub(super) fn reaches(&self, caller: usize, callee: usize) -> bool {
+        let (there, back) = ((caller, callee), (callee, caller));
+        self.carries(there, there) && self.carries(there, back)
+    }
+
+    /// Whether bytes get one `way` on a connection, which is given by its caller and its callee.
+    fn carries(&self, connection: (usize, usize), way: (usize, usize)) -> bool {
+        !self.blocked.contains(&connection) && !self.muted.contains(&way)
     }
 
     /// At most one set elects its master.
@@ -424,7 +443,7 @@ impl Peers for SimulatedPeers {
         _: Target<'_>,
         report: &ReportMemberRequest<'_>,
         extras: ReportExtras,
-    ) -> Call<Option<ReportMemberResponse<'static>>> {
+    ) -> Call<Option<ReportAnswer>> {
         let mut network = self.network.get();
         if !network.reaches(self.own, NAME_SERVERS) {
             return at_once(Ok(None));
@@ -433,7 +452,12 @@ impl Peers for SimulatedPeers {
         if let Some(ms) = extras.allowed_silence_ms.filter(|_| answer.is_ok()) {
             network.heard.watch(report, ms, self.own as u64);
         }
-        at_once(answer.map(Some))
+        at_once(answer.map(|mut header| {
+            let set = network.elected_set();
+            header.step_down |= network.heard.examine(report, extras.vitals, &set, now_ms());
+            let verdict = Some(network.heard.verdict(report.broker_name, now_ms()));
+            Some(ReportAnswer { header, verdict })
+        }))
     }
 
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64> {
@@ -447,10 +471,12 @@ impl Peers for SimulatedPeers {
             )));
         };
         let (near, far) = tokio::io::duplex(8 << 10);
-        let link = |pipe| -> LogStream {
+        let (slave, master_node) = (self.own, number_in(address));
+        let link = |pipe, incoming| -> LogStream {
             Box::new(Link {
                 pipe,
-                ends: (self.own, number_in(address)),
+                ends: (slave, master_node),
+                incoming,
                 network: self.network.clone(),
             })
         };
@@ -460,14 +486,14 @@ impl Peers for SimulatedPeers {
             network.connections
         };
         let peer = ([127, 0, 0, 1 + self.own as u8], port).into();
-        let opened = std::future::ready(Ok(link(far)));
+        let opened = std::future::ready(Ok(link(far, (slave, master_node))));
         let eviction = UnidentifiedConnections::default().add();
         let feed = master.replication.clone().feed(opened, peer, eviction);
         self.network.get().nodes[number_in(address)]
             .as_ref()
             .unwrap()
             .add_feed(feed.boxed());
-        Box::pin(std::future::ready(Ok(link(near))))
+        Box::pin(std::future::ready(Ok(link(near, (master_node, slave)))))
     }
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
@@ -504,7 +530,10 @@ impl Peers for SimulatedPeers {
 /// One end of a connection between two brokers. Nothing arrives while they are apart, not even the end of the connection.
 struct Link {
     pipe: DuplexStream,
+    /// The caller and the callee.
     ends: (usize, usize),
+    /// From and to which node the bytes go that this end reads.
+    incoming: (usize, usize),
     network: Shared<Network>,
 }
 
@@ -520,7 +549,7 @@ impl AsyncRead for Link {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.network.get().reaches(self.ends.0, self.ends.1) {
+        if !self.network.get().carries(self.ends, self.incoming) {
             self.network.get().stalled.push(cx.waker().clone());
             return Poll::Pending;
         }

@@ -92,7 +92,9 @@ impl Set {
             model.stalled_ms[host.id] += tick.as_millis() as i64;
             model.disturbed_ms = now_ms();
         }
-        if former != model.master || master.is_none_or(|host| host.has_small_disk) {
+        let has_slow_disk = self.hosts.iter().any(|host| host.syncs.are_slow());
+        if former != model.master || has_slow_disk || master.is_none_or(|host| host.has_small_disk)
+        {
             model.disturbed_ms = now_ms();
         }
         if let Some(master) = master {

@@ -19,7 +19,7 @@ use super::set::Set;
 use super::{HAS_PANICKED, Shared, ageing, archive, faults, note, now_ms};
 
 /// Time passes in these steps while there are faults. What a connection sends in one step arrives in one read.
-const BUSY_TICK: Duration = Duration::from_millis(50);
+pub(super) const BUSY_TICK: Duration = Duration::from_millis(50);
 const BUSY_TICKS: u32 = 320;
 /// Before and after, the brokers mostly wait for an election or for delayed messages.
 pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
@@ -127,7 +127,7 @@ impl World {
             .push(Set::start(scenario, &self.network, self.rng.fork()));
     }
 
-    fn finish_set_up(&mut self, set: usize) {
+    pub(super) fn finish_set_up(&mut self, set: usize) {
         self.repeat(set, |world| {
             world.start_at_master(set, actors::SET_UP);
             let is_set_up = world.sets[set].model.get().is_set_up;
@@ -248,7 +248,7 @@ impl World {
         }
     }
 
-    fn finish(&mut self, set: usize) {
+    pub(super) fn finish(&mut self, set: usize) {
         self.finish_set_up(set);
         if self.rng.u8(..4) == 0 {
             faults::fill_disk_until_cleaned(self, set);

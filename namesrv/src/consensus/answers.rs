@@ -14,6 +14,7 @@ use minimq_protocol::header::{
     AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, RemoveMemberRequest,
     ReportMemberRequest, ReportMemberResponse,
 };
+use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Vitals};
 use minimq_protocol::internal::{ALLOWED_SILENCE_FIELD, NAME_SERVER_COUNT_FIELD};
 use minimq_remoting::Answers;
 use openraft::LogIdOptionExt;
@@ -106,10 +107,13 @@ impl Consensus {
     }
 
     /// Where the master of a set is, if it was elected after this epoch.
-    pub(crate) fn newer_master(&self, set: &str, epoch: &str) -> Option<String> {
+    pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
+        let brokers = self.brokers.lock();
         self.machine.read(|sets| {
-            let set = sets.get(set)?;
-            let is_newer = epoch.parse().is_ok_and(|epoch: i64| epoch < set.epoch);
+            let set = sets.get(name)?;
+            // While its own disk hangs, this name server learns of elections only from the members.
+            let newest = brokers.newest_epoch(name, set);
+            let is_newer = epoch.parse().is_ok_and(|epoch: i64| epoch < newest);
             is_newer.then(|| {
                 set.master_member()
                     .map_or_else(String::new, |master| master.addr.clone())
@@ -162,14 +166,22 @@ impl Consensus {
         if let Some(ms) = request.ext.get(ALLOWED_SILENCE_FIELD) {
             brokers.watch(&report, ms.parse()?, connection);
         }
+        let vitals = request.ext.get(VITALS_FIELD);
+        let vitals = vitals.map(|json| Vitals::from_json(json.as_bytes()));
+        let vitals = vitals.transpose()?.unwrap_or_default();
+        let is_too_slow = brokers.examine(&report, vitals, &set, self.now_ms());
+        let verdict = brokers.verdict(report.broker_name, self.now_ms());
         self.has_report.notify_one();
         let is_wanted = brokers.steps_down(&report, self.now_ms());
         let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
             && brokers.cannot_write(&report, &set, self.now_ms());
         drop(brokers);
+        let leader = self.leader();
+        let leads = leader == Some(self.id);
         // Without a leader nobody would be elected in its place.
-        let hands_over = is_replaceable && !report.leaving && self.leader().is_some();
-        if hands_over {
+        let hands_over =
+            !report.leaving && (is_replaceable && leader.is_some() || is_too_slow && leads);
+        if hands_over && is_replaceable {
             tracing::warn!(
                 "the master of {} at {} cannot write, and is told to hand over",
                 report.broker_name,
@@ -184,6 +196,10 @@ impl Consensus {
         };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
+        let done = match leads {
+            true => done.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire())),
+            false => done,
+        };
         Ok(done.with_header(&ReportMemberResponse {
             epoch: set.epoch,
             master_broker_id: set.master,
@@ -334,8 +350,16 @@ impl Consensus {
             .map(ServerId::of_member)
     }
 
+    /// While its disk hangs, this name server cannot learn of another leader. But the members show that one has elected a master.
+    fn has_missed_election(&self) -> bool {
+        let brokers = self.brokers.lock();
+        let is_outdated =
+            |(name, set): (&str, &BrokerSet)| brokers.newest_epoch(name, set) > set.epoch;
+        self.log.is_writing() && self.machine.read(|sets| sets.iter().any(is_outdated))
+    }
+
     fn metadata(&self, done: Command) -> Command {
-        let leader = self.leader();
+        let leader = self.leader().filter(|_| !self.has_missed_election());
         let ids: Vec<String> = self.peers.ids().map(|id| id.to_string()).collect();
         done.with_header(&GetMetaDataResponse {
             group: ids.join(";").into(),

@@ -90,6 +90,12 @@ impl Consensus {
         if !is_silent() || !self.brokers.lock().watches_any() {
             return false;
         }
+        // A leader on the disk of a hung master answers the probe, but cannot store the election of a successor.
+        let has_had_time = self.led_at.lock().elapsed()
+            > PROBE_AFTER + STAGGER * rank as u32 + self.time_for_disk();
+        if has_had_time && self.is_election_due() {
+            return true;
+        }
         let answer = timeout(
             PROBE_TIMEOUT,
             self.network.hello(ServerId::of_member(leader)),
@@ -98,6 +104,11 @@ impl Consensus {
         let lives =
             matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::of_member(leader)) == leader);
         !lives && is_silent()
+    }
+
+    fn is_election_due(&self) -> bool {
+        let (now, brokers) = (self.now_ms(), self.brokers.lock());
+        self.machine.read(|sets| brokers.is_election_due(sets, now))
     }
 
     fn time_for_disk(&self) -> Duration {

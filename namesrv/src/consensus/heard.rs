@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::header::ReportMemberRequest;
 
 use super::decide::{Heartbeat, SILENCE_MS, Why};
+use super::sickness::Condition;
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_fine};
 use super::suspicion::{STALL_MS, Watch};
 
@@ -44,6 +45,7 @@ pub(super) struct RequestedMaster {
 pub(super) struct Broker {
     pub(super) heard: Heartbeat,
     pub(super) watch: Option<Watch>,
+    pub(super) condition: Condition,
     /// It counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
@@ -162,6 +164,7 @@ impl Brokers {
             });
         }
         let rival = same.and_then(|broker| broker.rival).and(Some(Rival::Twin));
+        let condition = same.map(|broker| broker.condition).unwrap_or_default();
         if before.is_none() && self.len() >= MAX_MEMBERS {
             self.forget_silent(now);
             if self.len() >= MAX_MEMBERS {
@@ -173,6 +176,7 @@ impl Brokers {
         }
         let broker = Broker {
             watch: None,
+            condition,
             alive_until_ms: now.saturating_add(self.silence_ms),
             heard: Heartbeat {
                 at_ms: now,
@@ -260,6 +264,15 @@ impl Brokers {
         };
         (set.master, set.epoch) == (Some(report.broker_id), report.epoch)
             && set.in_sync.iter().any(can_lead)
+    }
+
+    /// The newest epoch in which a member of `set` has its role.
+    pub(super) fn newest_epoch(&self, name: &str, set: &BrokerSet) -> i64 {
+        let brokers = self.sets.get(name).into_iter().flatten();
+        let members = brokers.filter(|(id, broker)| set.members.get(id) == Some(&broker.member));
+        members.fold(set.epoch, |newest, (_, broker)| {
+            newest.max(broker.heard.epoch)
+        })
     }
 
     /// Whether a broker has reported recently.

@@ -2,7 +2,7 @@
 //! themselves by Raft. Brokers with `enableControllerMode` report to all of them, and the leader elects a new master when one
 //! is lost.
 //!
-//! * [`state`]: what they agree on · `decide`: who becomes master · `suspicion`: when that happens early
+//! * [`state`]: what they agree on · `decide`: who becomes master · `suspicion`, `sickness`: when that happens early
 //! * `heard`: what brokers report · `news`: what the leader changes because of that
 //! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it · `room`: a full disk
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
@@ -28,6 +28,7 @@ pub mod peers;
 mod renewal;
 mod room;
 mod routes;
+mod sickness;
 pub mod state;
 mod storage;
 mod suspicion;

@@ -58,7 +58,7 @@ impl Brokers {
             let wanted = self.wanted.get(name).filter(|wanted| now < wanted.until_ms);
             let wanted = wanted.and_then(|wanted| wanted.id);
             let early = self
-                .replace_suspect(set, brokers, now)
+                .replace_master_early(set, brokers, now)
                 .or_else(|| self.elect_first_of_whole_set(set, brokers, now))
                 .filter(|_| wanted.is_none());
             let decision = early.unwrap_or_else(|| decide(set, &heard, times, (wanted, unclean)));

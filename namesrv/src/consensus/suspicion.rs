@@ -9,7 +9,7 @@ use minimq_protocol::header::ReportMemberRequest;
 
 use super::decide::{Decision, next};
 use super::heard::{Broker, Brokers};
-use super::state::BrokerSet;
+use super::state::{BrokerSet, Sets};
 
 /// The time that a broker gets to connect again and report, ms.
 const RECONNECT_MS: i64 = 300;
@@ -70,7 +70,7 @@ impl Brokers {
     }
 
     /// Only the time counts in which this name server has heard other brokers.
-    fn is_suspected(&self, broker: &Broker) -> bool {
+    pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.watch.is_some_and(|watch| {
             passed_since(broker.heard.at_ms) > watch.allowed_silence_ms
@@ -80,8 +80,27 @@ impl Brokers {
         })
     }
 
+    /// An election before the master's time of silence is over.
+    pub(super) fn replace_master_early(
+        &self,
+        set: &BrokerSet,
+        brokers: &BTreeMap<i64, Broker>,
+        now: i64,
+    ) -> Option<Decision> {
+        self.replace_suspect(set, brokers, now)
+            .or_else(|| self.replace_sick_master(set, brokers, now))
+    }
+
+    /// Whether any set waits for such an election.
+    pub(super) fn is_election_due(&self, sets: &Sets, now: i64) -> bool {
+        sets.iter().any(|(name, set)| {
+            let brokers = self.sets.get(name);
+            brokers.is_some_and(|brokers| self.replace_master_early(set, brokers, now).is_some())
+        })
+    }
+
     /// An election without the present master. `None` unless the others could take messages without it.
-    pub(super) fn replace_suspect(
+    fn replace_suspect(
         &self,
         set: &BrokerSet,
         brokers: &BTreeMap<i64, Broker>,
@@ -98,9 +117,14 @@ impl Brokers {
             let is_slave = Some(**id) != set.master && set.members.get(id) == Some(&broker.member);
             is_slave && broker.is_there(now) && !broker.heard.leaving && !self.is_suspected(broker)
         });
+        // A slave that is out for its slow disk keeps copying, and is in sync as soon as it is needed.
+        let has_spare = others.clone().count() > 1
+            && others
+                .clone()
+                .any(|(_, slave)| slave.condition.is_slow(now));
         let others = others.map(|(id, broker)| (*id, &broker.heard)).collect();
         let decision = next(set, &others, None);
-        matches!(&decision, Decision::Elect { in_sync, .. } if in_sync.len() > 1)
+        matches!(&decision, Decision::Elect { in_sync, may_lose: false, .. } if in_sync.len() > 1 || has_spare)
             .then_some(decision)
     }
 }

@@ -10,6 +10,7 @@
 //!
 //! If the set elects its master, one of the in-sync set on which the name servers agree may take over at any time. So all of
 //! these count too, and a slave that is late counts until the name servers have removed it ([`InSync::agree`]).
+//! A slave whose disk they find slow counts only while the others do not suffice ([`InSync::set_slow`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use minimq_store::Member;
 /// A slave starts to count when its lag is within this fraction of the maximum lag. Confirmations stall until it has
 /// caught up.
 const NEAR: u32 = 8;
+/// In an elected set, a slave that still answers may lag this long, so that one sync of 2 s changes nothing. Sends time out after 3 s.
+const MAX_LAG_OF_ONE_SYNC: Duration = Duration::from_millis(2_500);
 
 /// The inputs of a decision, apart from the slaves' acknowledgements.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +48,10 @@ pub(crate) struct InSync {
     begun: Duration,
     /// Whether slaves had the time to connect since then.
     had_time: bool,
+    /// The members whose disks are slow, by `brokerId`.
+    slow: Vec<i64>,
+    /// When so many slaves last lagged far that the others did not suffice.
+    common_stall: Option<Duration>,
 }
 
 /// The in-sync set on which the name servers agree.
@@ -80,6 +87,8 @@ struct Known {
     mark: (i64, Duration),
     /// Whether the slave was caught up recently.
     keeps_up: bool,
+    /// Whether it belongs in the in-sync set: it keeps up and is quick or needed, or it stalls together with the others.
+    is_wanted: bool,
     /// Whether confirmations wait for this slave.
     counts: bool,
     /// It has said that it stops.
@@ -98,6 +107,7 @@ impl InSync {
                 had_all: None,
                 mark: (now.end, now.time),
                 keeps_up: false,
+                is_wanted: false,
                 counts: false,
                 leaves: false,
             });
@@ -170,6 +180,11 @@ impl InSync {
         }
     }
 
+    /// The name servers find the disks of these members slow, by `brokerId`.
+    pub(crate) fn set_slow(&mut self, slow: Vec<i64>) {
+        self.slow = slow;
+    }
+
     /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
     pub(crate) fn propose(&mut self, least: usize) -> Option<(i64, BTreeSet<i64>)> {
         // A slave that lacks confirmed messages must not be elected.
@@ -177,7 +192,7 @@ impl InSync {
             let is_in = |agreed: &Agreed| agreed.slaves.contains(&slave.member.broker_id);
             slave.end >= self.confirmed || self.agreed.as_ref().is_some_and(is_in)
         };
-        let wanted = self.slaves.iter().filter(|slave| slave.keeps_up);
+        let wanted = self.slaves.iter().filter(|slave| slave.is_wanted);
         let wanted = wanted.filter(has_all);
         let mut wanted: BTreeSet<i64> = wanted.map(|slave| slave.member.broker_id).collect();
         let agreed = self.agreed.as_mut()?;
@@ -232,27 +247,59 @@ impl InSync {
             self.confirm(now.end);
         }
         self.had_time = !is_within(self.begun, now.patience);
-        let agreed = self.agreed.as_ref();
-        let may_take_over =
-            |slave: &Known| agreed.is_some_and(|agreed| agreed.has(slave.member.broker_id));
-        self.slaves
-            .retain(|slave| is_within(slave.heard, now.patience) || may_take_over(slave));
-        for slave in &mut self.slaves {
-            let limit = if slave.keeps_up {
-                now.patience
-            } else {
-                now.patience / NEAR
-            };
-            slave.keeps_up =
-                !slave.leaves && slave.had_all.is_some_and(|then| is_within(then, limit));
-            slave.counts = slave.keeps_up || may_take_over(slave);
-        }
+        self.choose_slaves(now);
         let is_awaited = |since| self.is_alone() && is_within(since, now.patience);
         self.resumed = self.resumed.filter(|since| is_awaited(*since));
         let has_enough = self.counting().count() + 1 >= now.least;
         if has_enough && self.resumed.is_none() && !self.lacks_one() {
             let least = self.counting().map(|slave| slave.end).min();
             self.confirm(least.unwrap_or(now.end));
+        }
+    }
+
+    /// Decides which slaves keep up, belong in the in-sync set, and count.
+    fn choose_slaves(&mut self, now: &Now) {
+        let is_within = |then: Duration, limit| now.time.saturating_sub(then) <= limit;
+        let lags_at_most =
+            |slave: &Known, limit| slave.had_all.is_some_and(|then| is_within(then, limit));
+        let answers = |slave: &Known| !slave.leaves && is_within(slave.heard, now.patience);
+        let agreed = self.agreed.as_ref();
+        let may_take_over =
+            |slave: &Known| agreed.is_some_and(|agreed| agreed.has(slave.member.broker_id));
+        let max_lag = match agreed {
+            Some(_) => now.patience.max(MAX_LAG_OF_ONE_SYNC),
+            None => now.patience,
+        };
+        self.slaves
+            .retain(|slave| is_within(slave.heard, now.patience) || may_take_over(slave));
+        for slave in &mut self.slaves {
+            let limit = if slave.keeps_up {
+                max_lag
+            } else {
+                now.patience / NEAR
+            };
+            slave.keeps_up = answers(slave) && lags_at_most(slave, limit);
+        }
+
+        // If all disks stall, slaves reach the limit and recover a moment apart. Neither moment must cost one of them its place.
+        let are_far_from_limit = |slave: &&Known| lags_at_most(slave, max_lag * 4 / 5);
+        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < now.least {
+            self.common_stall = Some(now.time);
+        }
+        let all_stall = self
+            .common_stall
+            .is_some_and(|then| is_within(then, now.patience));
+
+        let is_quick =
+            |slave: &Known| slave.keeps_up && !self.slow.contains(&slave.member.broker_id);
+        let quick = self.slaves.iter().filter(|slave| is_quick(slave)).count();
+        // A slow second copy is better than none, also where `minInSyncReplicas` does not ask for it.
+        let needs_slow = quick + 1 < now.least.max(2);
+        for slave in &mut self.slaves {
+            slave.is_wanted = is_quick(slave)
+                || needs_slow && slave.keeps_up
+                || all_stall && answers(slave) && may_take_over(slave);
+            slave.counts = slave.is_wanted || may_take_over(slave);
         }
     }
 
@@ -435,6 +482,37 @@ mod tests {
             "both can still be elected"
         );
         set.hears(B, 60, &at(2_010, 60));
+        assert_eq!(set.propose(2), Some((1, [2].into())));
+    }
+
+    #[test]
+    fn a_slow_slave_is_removed_and_is_back_as_soon_as_it_is_needed() {
+        let mut set = InSync::default();
+        set.agree(1, [1, 2].into());
+        set.set_slow(vec![1]);
+        set.hears(A, 50, &at(1_000, 50));
+        set.hears(B, 60, &at(1_010, 60));
+        assert_eq!(set.propose(2), Some((1, [2].into())));
+        assert_eq!(set.copied(2), 50, "it may still be elected");
+        set.agree(2, [2].into());
+        set.pass(&at(1_020, 60));
+        assert_eq!(set.copied(2), 60);
+        set.leaves(B);
+        set.hears(A, 60, &at(1_030, 60));
+        assert_eq!(set.propose(2), Some((2, [1].into())));
+    }
+
+    #[test]
+    fn a_slave_that_answers_during_one_long_sync_stays_in_sync() {
+        let mut set = InSync::default();
+        set.agree(1, [1, 2].into());
+        set.hears(A, 50, &at(0, 50));
+        set.hears(B, 50, &at(0, 50));
+        for ms in (200..=2_600).step_by(200) {
+            assert_eq!(set.propose(2), Some((1, [1, 2].into())), "before {ms} ms");
+            set.hears(A, 50, &at(ms, 60));
+            set.hears(B, 60, &at(ms, 60));
+        }
         assert_eq!(set.propose(2), Some((1, [2].into())));
     }
 

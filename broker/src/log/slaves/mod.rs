@@ -360,6 +360,16 @@ impl Slaves {
         self.change_set(|state| state.set.in_sync().agree(version, slaves));
     }
 
+    /// The name servers find the disks of these members slow, by `brokerId`.
+    pub(crate) fn set_slow(&self, slow: Vec<i64>) {
+        self.state.lock().set.in_sync().set_slow(slow);
+    }
+
+    /// Whether this is a master that needs a slave, and has a lease from none.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.state.lock().set.is_isolated()
+    }
+
     /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
     pub(crate) fn proposal(&self) -> Option<(i64, BTreeSet<i64>)> {
         self.state.lock().set.propose()

@@ -236,6 +236,10 @@ impl Set {
             .min()
     }
 
+    pub(super) fn is_isolated(&self) -> bool {
+        self.least() > 1 && self.lease_left().is_none()
+    }
+
     pub(crate) fn in_sync(&mut self) -> &mut InSync {
         &mut self.in_sync
     }

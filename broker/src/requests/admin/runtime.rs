@@ -26,8 +26,11 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut table = Table::default();
     table.broker(broker);
     table.puts_and_gets(broker);
-    table.store(broker);
-    table.disks(broker);
+    // Tools learn of a hung disk from this answer, so it must not wait for that disk.
+    if !broker.replication.disk_hangs() {
+        table.store(broker);
+        table.disks(broker);
+    }
     table.queues_of_threads(broker);
     table.stages(broker);
     Ok(success(request).with_body(KvTable { table: table.0 }.to_wire()))

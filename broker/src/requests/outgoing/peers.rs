@@ -24,6 +24,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Verdict};
 use minimq_protocol::internal::{
     ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
 };
@@ -32,8 +33,8 @@ use minimq_remoting::internal::NameServers;
 use tokio::net::TcpStream;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportExtras,
-    Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportAnswer,
+    ReportExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 
@@ -314,7 +315,7 @@ impl Peers for RemotePeers {
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
         extras: ReportExtras,
-    ) -> Call<Option<ReportMemberResponse<'static>>> {
+    ) -> Call<Option<ReportAnswer>> {
         let mut request = Command::request_with(request::REPORT_MEMBER, report);
         let count = extras.name_server_count.to_string();
         request.ext.push(NAME_SERVER_COUNT_FIELD, &count);
@@ -324,10 +325,14 @@ impl Peers for RemotePeers {
         if extras.cannot_write {
             request.ext.push(CANNOT_WRITE, "true");
         }
+        let vitals = extras.vitals.to_wire();
+        request
+            .ext
+            .push(VITALS_FIELD, &String::from_utf8_lossy(&vitals));
         self.call(server, request, |answer| {
             let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
             let header = answer.header::<ReportMemberResponse<'_>>().ok();
-            Ok(header.map(|header| ReportMemberResponse {
+            let header = header.map(|header| ReportMemberResponse {
                 epoch: header.epoch,
                 master_broker_id: header.master_broker_id,
                 master_addr: header.master_addr.map(owned),
@@ -336,7 +341,10 @@ impl Peers for RemotePeers {
                 version: header.version,
                 step_down: header.step_down,
                 time: header.time,
-            }))
+            });
+            let verdict = answer.ext.get(VERDICT_FIELD);
+            let verdict = verdict.and_then(|json| Verdict::from_json(json.as_bytes()).ok());
+            Ok(header.map(|header| ReportAnswer { header, verdict }))
         })
     }
 

@@ -1,0 +1,38 @@
+//! Whether the broker's machine is sick, and the measurements behind that. None of them waits for the disk.
+
+use std::fmt;
+
+use minimq_common::monitoring::Series;
+
+use crate::ha::Sickness;
+use crate::services::Broker;
+
+pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+    let replication = &broker.replication;
+    let found = replication.sickness();
+    for (sickness, name, help) in [
+        (
+            Sickness::HungDisk,
+            "minimq_disk_hung",
+            "1 while a write or sync has waited for over 3 s",
+        ),
+        (
+            Sickness::SlowDisk,
+            "minimq_disk_slow",
+            "1 while the name servers find this disk much slower than those of the other members",
+        ),
+        (
+            Sickness::Unreachable,
+            "minimq_replication_unreachable",
+            "1 for 30 s after this master was replaced because its slaves could not reach it",
+        ),
+    ] {
+        series.one(name, help, i64::from(found == Some(sickness)))?;
+    }
+    let help = "How long the oldest unfinished write or sync of the log has waited";
+    let stall = replication.disk_stall_ms() as f64 / 1e3;
+    series.one("minimq_disk_stall_seconds", help, stall)?;
+    let help = "The usual time of the log's recent syncs; 0 if there were too few";
+    let usual = replication.sync_times().unwrap_or_default().median_us as f64 / 1e6;
+    series.one("minimq_disk_sync_seconds", help, usual)
+}

@@ -1,0 +1,118 @@
+//! Machines that run, but badly: slow and hung disks, and links that work one way.
+
+mod episodes;
+
+use std::time::Duration;
+
+use minimq_store::Store;
+use minimq_store::internal::{RunningSync, sync_monitor};
+
+use crate::base::boot_time;
+
+use super::faults::Fault;
+use super::network::NAME_SERVERS;
+use super::now_ms;
+use super::set::Set;
+use super::world::World;
+
+const FAULTS: [Fault; 5] = [slow_down, slow_down_all, hang, block_ports, mute];
+
+/// The syncs of one host's log. The simulated disk answers at once, so a flush starts only when its time has passed here.
+#[derive(Default)]
+pub(super) struct Syncs {
+    delay: Duration,
+    /// The true time at which the disk is quick again, ms.
+    until_ms: i64,
+    running: Option<RunningSync>,
+}
+
+impl Syncs {
+    fn slow_down(&mut self, delay: Duration, for_ms: i64) {
+        (self.delay, self.until_ms) = (delay, now_ms() + for_ms);
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.until_ms = 0;
+    }
+
+    pub(super) fn are_slow(&self) -> bool {
+        now_ms() < self.until_ms
+    }
+
+    /// The process has ended.
+    pub(super) fn abort(&mut self) {
+        self.running = None;
+    }
+
+    /// Starts and finishes syncs. Returns whether the store may flush now.
+    pub(super) fn advance(&mut self, store: &Store) -> bool {
+        let (monitor, now) = (sync_monitor(store), boot_time());
+        if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
+            self.running = Some(monitor.start(now, 0));
+        }
+        let delay = if self.are_slow() {
+            self.delay
+        } else {
+            Duration::ZERO
+        };
+        if let Some(sync) = self.running.take_if(|sync| now - sync.start >= delay) {
+            monitor.finish(sync, now);
+        }
+        self.running.is_none()
+    }
+}
+
+/// Another course, for one elected set.
+pub(super) fn run(mut world: World) {
+    world.work_in_elected_set(&FAULTS);
+}
+
+fn slow_down(set: &mut Set) {
+    let Some(host) = set.victim() else { return };
+    let (delay_ms, for_ms) = (set.rng.u64(50..600), set.rng.i64(3_000..15_000));
+    set.note(format!(
+        "the syncs of {host} take {delay_ms} ms for {for_ms} ms"
+    ));
+    let delay = Duration::from_millis(delay_ms);
+    set.hosts[host].syncs.slow_down(delay, for_ms);
+}
+
+fn slow_down_all(set: &mut Set) {
+    let (delay_ms, for_ms) = (set.rng.u64(50..4_000), set.rng.i64(1_000..5_000));
+    set.note(format!("all syncs take {delay_ms} ms for {for_ms} ms"));
+    for host in &mut set.hosts {
+        host.syncs
+            .slow_down(Duration::from_millis(delay_ms), for_ms);
+    }
+}
+
+fn hang(set: &mut Set) {
+    let Some(host) = set.victim() else { return };
+    let for_ms = set.rng.i64(2_000..10_000);
+    set.note(format!("the disk of {host} hangs for {for_ms} ms"));
+    set.hosts[host].syncs.slow_down(Duration::MAX, for_ms);
+}
+
+/// A firewall drops what comes to a broker's ports. The connections that it opens itself work.
+fn block_ports(set: &mut Set) {
+    let Some(host) = set.victim() else { return };
+    set.note(format!("no member reaches {host}"));
+    block_ports_of(set, host);
+    set.heals_after_ms = now_ms() + set.rng.i64(2_000..12_000);
+}
+
+fn block_ports_of(set: &Set, host: usize) {
+    let node = set.hosts[host].node();
+    for other in (0..NAME_SERVERS).filter(|other| *other != node) {
+        set.network.get().block(other, node);
+    }
+}
+
+/// What one broker sends to another is dropped, and not the other way.
+fn mute(set: &mut Set) {
+    let Some(from) = set.victim() else { return };
+    let to = (from + set.rng.usize(1..set.hosts.len())) % set.hosts.len();
+    set.note(format!("nothing gets from {from} to {to}"));
+    let (from, to) = (set.hosts[from].node(), set.hosts[to].node());
+    set.network.get().mute(from, to);
+}

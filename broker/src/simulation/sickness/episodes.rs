@@ -1,0 +1,169 @@
+//! One sickness at a time, in a set with the settings of three nodes. The times are simulated, so the goals are exact.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::ha::Sickness;
+
+use super::super::scenario::{Access, Roles, Scenario};
+use super::super::set::Set;
+use super::super::world::{BUSY_TICK, QUIET_TICK, World};
+use super::super::{actors, faults, note, now_ms, run};
+use super::block_ports_of;
+
+const SLOW: Duration = Duration::from_millis(100);
+const FOR_GOOD_MS: i64 = 1_000_000;
+
+/// Broker 0 is master, and all three are in sync.
+struct Episode(World);
+
+impl Episode {
+    fn new(mut world: World) -> Self {
+        let scenario = Scenario {
+            roles: Roles::Elected,
+            flushes_each_change: true,
+            quick_starts: u16::MAX,
+            access: Access::Open,
+            uses_archive: false,
+            has_catalog: false,
+            ..Scenario::choose_all(&mut world.rng)[0]
+        };
+        note(format_args!("{scenario:?}"));
+        world.add_set(scenario);
+        world.finish_set_up(0);
+        world.tick = BUSY_TICK;
+        let mut episode = Self(world);
+        episode.send_for(4_000);
+        episode.assert_roles(0, [0, 1, 2]);
+        episode
+    }
+
+    fn set(&mut self) -> &mut Set {
+        &mut self.0.sets[0]
+    }
+
+    fn slow_down(&mut self, host: usize, delay: Duration, for_ms: i64) {
+        self.set().hosts[host].syncs.slow_down(delay, for_ms);
+    }
+
+    /// Returns the longest time in which no message became durable, ms.
+    fn send_for(&mut self, ms: i64) -> i64 {
+        let (end_ms, mut last_ms, mut longest_ms) = (now_ms() + ms, now_ms(), 0);
+        let mut durable = 0;
+        while now_ms() < end_ms {
+            self.0.start_at_master(0, actors::SEND);
+            (0..4).for_each(|_| self.0.tick());
+            longest_ms = longest_ms.max(now_ms() - last_ms);
+            let set = self.set();
+            if let Some(master) = set.master().map(|master| &set.hosts[master]) {
+                let flushed = master.broker().store.log().flushed_offset().get();
+                if flushed.min(master.confirmed()) > durable {
+                    (durable, last_ms) = (flushed.min(master.confirmed()), now_ms());
+                }
+            }
+        }
+        longest_ms
+    }
+
+    #[track_caller]
+    fn assert_roles<const N: usize>(&mut self, master: i64, in_sync: [i64; N]) {
+        let agreed = self.set().network.get().elected_set();
+        assert_eq!(
+            (agreed.master, agreed.in_sync),
+            (Some(master), BTreeSet::from(in_sync))
+        );
+    }
+
+    /// Rises with each change of the master or the in-sync set.
+    fn version(&mut self) -> (i64, i64) {
+        let agreed = self.set().network.get().elected_set();
+        (agreed.epoch, agreed.version)
+    }
+
+    fn sickness(&mut self, host: usize) -> Option<Sickness> {
+        self.set().hosts[host].broker().replication.sickness()
+    }
+
+    /// Checks that nothing was lost.
+    fn finish(mut self) {
+        faults::mend_all(self.set());
+        self.0.tick = QUIET_TICK;
+        self.0.finish(0);
+    }
+}
+
+#[test]
+fn a_master_whose_disk_hangs_is_replaced_within_6_s_and_comes_back() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        episode.slow_down(0, Duration::MAX, 9_000);
+        assert!(episode.send_for(8_000) < 6_000);
+        episode.assert_roles(1, [1, 2]);
+        assert_eq!(episode.sickness(0), Some(Sickness::HungDisk));
+        episode.send_for(4_000);
+        episode.assert_roles(1, [0, 1, 2]);
+        episode.finish();
+    });
+}
+
+#[test]
+fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        block_ports_of(episode.set(), 0);
+        assert!(episode.send_for(10_000) < 6_000);
+        episode.assert_roles(1, [0, 1, 2]);
+        assert_eq!(episode.sickness(0), Some(Sickness::Unreachable));
+        episode.finish();
+    });
+}
+
+#[test]
+fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        episode.slow_down(0, SLOW, 8_000);
+        assert!(episode.send_for(30_000) < 2_000);
+        episode.assert_roles(1, [1, 2]);
+        assert_eq!(episode.sickness(0), Some(Sickness::SlowDisk));
+        episode.send_for(10_000);
+        episode.assert_roles(1, [0, 1, 2]);
+        episode.finish();
+    });
+}
+
+/// Slave 1 is slow. The survivor becomes or stays master.
+fn slow_slave_and_death(world: World, victim: usize, survivor: i64) {
+    let mut episode = Episode::new(world);
+    episode.slow_down(1, SLOW, FOR_GOOD_MS);
+    assert!(episode.send_for(6_000) < 1_000);
+    episode.assert_roles(0, [0, 2]);
+    episode.set().hosts[victim].kill();
+    assert!(episode.send_for(5_000) < 3_000);
+    episode.assert_roles(survivor, [1, survivor]);
+    episode.finish();
+}
+
+#[test]
+fn a_slow_slave_leaves_the_set_and_is_back_when_another_member_dies() {
+    run(0, |world| slow_slave_and_death(world, 2, 0));
+    run(0, |world| slow_slave_and_death(world, 0, 2));
+}
+
+#[test]
+fn nothing_changes_for_one_sync_of_2_s_or_when_all_disks_are_slow_or_hang() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        let version = episode.version();
+        for host in 0..2 {
+            episode.slow_down(host, Duration::MAX, 2_000);
+            episode.send_for(4_000);
+        }
+        (0..3).for_each(|host| episode.slow_down(host, SLOW, 8_000 + 500 * host as i64));
+        episode.send_for(10_000);
+        (0..3).for_each(|host| episode.slow_down(host, Duration::MAX, 6_000));
+        episode.send_for(10_000);
+        assert_eq!(episode.version(), version);
+        episode.finish();
+    });
+}

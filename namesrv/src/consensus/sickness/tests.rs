@@ -1,0 +1,183 @@
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::consensus::state::Member;
+
+fn syncs_in(ms: i64) -> Vitals {
+    let (median_us, min_us) = (ms * 1000, ms * 1000);
+    Vitals {
+        sync_times: Some(SyncTimes { median_us, min_us }),
+        ..Vitals::default()
+    }
+}
+
+fn stalled(stall_ms: i64) -> Vitals {
+    Vitals {
+        stall_ms,
+        ..syncs_in(1)
+    }
+}
+
+fn isolated() -> Vitals {
+    Vitals {
+        is_isolated: true,
+        ..syncs_in(1)
+    }
+}
+
+/// Broker 0 is master, and all three are in sync.
+struct Scene {
+    brokers: Brokers,
+    set: BrokerSet,
+    now: i64,
+    hands_over: bool,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let member = Member {
+            store: "s".into(),
+            addr: "h:1".into(),
+            ha_addr: "h:2".into(),
+        };
+        Self {
+            brokers: Brokers::default(),
+            set: BrokerSet {
+                epoch: 1,
+                version: 1,
+                master: Some(0),
+                in_sync: [0, 1, 2].into(),
+                members: (0..3).map(|id| (id, member.clone())).collect(),
+            },
+            now: 0,
+            hands_over: false,
+        }
+    }
+
+    /// The first brokers report these vitals four times a second.
+    fn report(&mut self, all: &[Vitals], for_ms: i64) -> &mut Self {
+        for _ in 0..for_ms / 250 {
+            self.now += 250;
+            for (broker_id, vitals) in (0..).zip(all) {
+                let report = ReportMemberRequest {
+                    broker_name: "a",
+                    broker_id,
+                    store_id: "s",
+                    broker_addr: "h:1",
+                    ha_server_addr: "h:2",
+                    epoch: self.set.epoch,
+                    intact: true,
+                    electable: true,
+                    ..Default::default()
+                };
+                self.brokers.hear(&report, None, self.now).unwrap();
+                self.hands_over |= self.brokers.examine(&report, *vitals, &self.set, self.now);
+            }
+        }
+        self
+    }
+
+    fn slow(&self) -> Vec<i64> {
+        self.brokers.verdict("a", self.now).slow
+    }
+
+    /// The new master and its in-sync set.
+    fn election(&self) -> Option<(i64, BTreeSet<i64>)> {
+        let members = &self.brokers.sets["a"];
+        match self
+            .brokers
+            .replace_sick_master(&self.set, members, self.now)?
+        {
+            Decision::Elect {
+                master,
+                in_sync,
+                may_lose: false,
+            } => Some((master, in_sync)),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_disk_is_slow_only_beside_two_that_are_much_quicker() {
+    let slow_among = |all: &[Vitals]| Scene::new().report(all, 1_000).slow();
+    assert_eq!(slow_among(&[1, 100, 19].map(syncs_in)), [1]);
+    for healthy in [[100, 100, 100], [1, 100, 100], [1, 100, 20], [1, 20, 1]] {
+        assert!(slow_among(&healthy.map(syncs_in)).is_empty(), "{healthy:?}");
+    }
+    assert!(slow_among(&[1, 100].map(syncs_in)).is_empty());
+    let earlier_release = Vitals::default();
+    assert!(slow_among(&[syncs_in(1), syncs_in(100), earlier_release]).is_empty());
+}
+
+#[test]
+fn a_slow_master_hands_over_if_another_member_is_in_sync() {
+    let slow_master = [100, 1, 1].map(syncs_in);
+    assert!(Scene::new().report(&slow_master, 500).hands_over);
+    let slow_slave = [1, 100, 1].map(syncs_in);
+    assert!(!Scene::new().report(&slow_slave, 500).hands_over);
+    let mut alone = Scene::new();
+    alone.set.in_sync = [0].into();
+    assert!(!alone.report(&slow_master, 500).hands_over);
+}
+
+#[test]
+fn a_slow_member_is_taken_back_later_after_each_relapse() {
+    let (sick, healthy) = ([1, 100, 1].map(syncs_in), [1, 1, 1].map(syncs_in));
+    let mut scene = Scene::new();
+    for (healthy_for_ms, wait_s) in [(0, 30), (0, 60), (0, 120), (RELAPSE_MS, 30)] {
+        scene.report(&healthy, healthy_for_ms).report(&sick, 1_000);
+        assert_eq!(scene.report(&healthy, wait_s * 1000 - 250).slow(), [1]);
+        assert!(scene.report(&healthy, 250).slow().is_empty());
+    }
+}
+
+#[test]
+fn a_slow_member_stays_slow_when_a_quick_one_stops() {
+    let all = [1, 100, 1].map(syncs_in);
+    let mut scene = Scene::new();
+    assert_eq!(
+        scene.report(&all, 1_000).report(&all[..2], 60_000).slow(),
+        [1]
+    );
+}
+
+#[test]
+fn a_master_whose_disk_hangs_is_replaced_by_members_whose_disks_work() {
+    let election = |all: [i64; 3]| Scene::new().report(&all.map(stalled), 250).election();
+    assert_eq!(election([2_500, 0, 0]), None);
+    assert_eq!(election([3_100, 0, 0]), Some((1, [1, 2].into())));
+    assert_eq!(election([3_100, 2_900, 0]), Some((2, [2].into())));
+    assert_eq!(election([0, 9_000, 0]), None);
+}
+
+#[test]
+fn nothing_changes_when_all_disks_hang_and_the_masters_recovers_last() {
+    let mut scene = Scene::new();
+    scene.report(&[3_100, 2_900, 2_900].map(stalled), 250);
+    assert_eq!(scene.election(), None);
+    scene.report(&[9_000, 0, 0].map(stalled), 1_000);
+    assert_eq!(scene.election(), None);
+    scene.report(&[9_000, 0, 0].map(stalled), 1_500);
+    assert!(scene.election().is_some());
+}
+
+#[test]
+fn an_isolated_master_is_replaced_when_its_slaves_have_had_time_to_connect() {
+    let all = [isolated(), syncs_in(1), syncs_in(1)];
+    let mut scene = Scene::new();
+    assert_eq!(scene.report(&all[..1], 10_000).election(), None);
+    assert_eq!(scene.report(&all, 3_000).election(), None);
+    assert_eq!(scene.report(&all, 750).election(), Some((1, [1, 2].into())));
+    assert_eq!(scene.brokers.verdict("a", scene.now).unreachable, [0]);
+}
+
+#[test]
+fn two_members_that_do_not_reach_each_other_stay_in_sync_and_do_not_take_turns() {
+    let mut scene = Scene::new();
+    scene.report(&[isolated(), syncs_in(1)], 4_000);
+    assert_eq!(scene.election(), Some((1, [0, 1].into())));
+    (scene.set.master, scene.set.epoch) = (Some(1), 2);
+    scene.report(&[syncs_in(1), isolated()], DISTRUST_MS);
+    assert_eq!(scene.election(), None);
+}
