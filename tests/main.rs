@@ -19,6 +19,7 @@ mod metrics;
 mod mqadmin;
 mod namesrv;
 mod node;
+mod preload;
 mod processes;
 mod prometheus;
 mod proxy;

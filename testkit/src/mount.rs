@@ -26,6 +26,17 @@ impl Mount {
         Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
     }
 
+    /// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
+    pub fn image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Self> {
+        std::fs::File::create(image).unwrap().set_len(size).unwrap();
+        let mut command = Command::new(make[0]);
+        let made = command.args(&make[1..]).arg(image).output().ok()?;
+        if !made.status.success() {
+            return None;
+        }
+        Self::new(&["-o", options, image.to_str()?])
+    }
+
     /// The root of the file system.
     pub fn path(&self) -> &Path {
         self.0.path()

@@ -1,7 +1,6 @@
 //! Name servers that agree, on bad disks and with a silent DNS server. A library in `LD_PRELOAD` plays these.
 
 use std::path::Path;
-use std::process::Command as Process;
 
 use minimq_testkit::Program;
 use tempfile::TempDir;
@@ -44,24 +43,12 @@ int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints
 
 pub(super) fn start_faulty(folder: TempDir, list: &str, id: u64, addr: &str) -> NameServer {
     let home = folder.path();
-    std::fs::write(home.join("faults.c"), LIBRARY).unwrap();
-    let mut cc = Process::new("cc");
-    cc.args([
-        "-w",
-        "-shared",
-        "-fPIC",
-        "-o",
-        "faults.so",
-        "faults.c",
-        "-ldl",
-    ]);
-    assert!(cc.current_dir(home).status().unwrap().success());
     let mut process = program(home, &["--listen", addr]);
     process
         .args(["--set", "enableControllerInNamesrv=true"])
         .args(["--set", &format!("controllerDLegerSelfId=n{id}")])
         .args(["--set", &format!("controllerDLegerPeers={list}")])
-        .env("LD_PRELOAD", home.join("faults.so"))
+        .env("LD_PRELOAD", crate::preload::compile(home, LIBRARY))
         .current_dir(home);
     let mut program = Program::spawn_in(process, home);
     let addr = program.ready().parse().unwrap();

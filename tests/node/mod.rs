@@ -7,6 +7,7 @@ mod mistakes;
 mod released;
 mod replacing;
 mod serving;
+mod sickness;
 mod upgrade;
 
 use std::collections::BTreeMap;

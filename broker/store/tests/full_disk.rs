@@ -7,7 +7,6 @@
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,32 +24,18 @@ use crate::support::{message, small_config};
 const MIB: u64 = 1 << 20;
 
 fn ext4(image: &Path) -> Option<Mount> {
-    mount_image(image, 64 * MIB, &["mkfs.ext4", "-q", "-F"], "loop")
+    Mount::image(image, 64 * MIB, &["mkfs.ext4", "-q", "-F"], "loop")
 }
 
 /// The test deletes four log files and needs a fifth, and the room that btrfs leaves for them varies by several files.
 /// btrfs frees the blocks of a deleted file when it commits, by default only every 30 s.
 fn btrfs(image: &Path) -> Option<Mount> {
-    mount_image(
+    Mount::image(
         image,
         128 * MIB,
         &["mkfs.btrfs", "-q", "--mixed"],
         "loop,commit=1",
     )
-}
-
-/// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
-fn mount_image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Mount> {
-    std::fs::File::create(image).unwrap().set_len(size).unwrap();
-    let made = Command::new(make[0])
-        .args(&make[1..])
-        .arg(image)
-        .output()
-        .ok()?;
-    if !made.status.success() {
-        return None;
-    }
-    Mount::new(&["-o", options, image.to_str()?])
 }
 
 fn config(root: &Path) -> StoreConfig {
