@@ -25,11 +25,31 @@ groups:
           summary: "Broker {{ $labels.node_id }} takes no messages; its /readyz says why"
 
       - alert: MinimqUnhealthy
-        expr: minimq_healthy == 0 unless on (instance) (minimq_storage_writable == 0 or minimq_nameserver_leaderless > 0)
+        expr: minimq_healthy == 0 unless on (instance) (minimq_storage_writable == 0 or minimq_nameserver_leaderless > 0 or minimq_disk_hung > 0 or minimq_disk_slow > 0)
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} ({{ $labels.job }}) cannot do its job; its /readyz says why"
+
+      - alert: MinimqDiskHangs
+        expr: minimq_disk_hung > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not finish its writes; check the volume"
+
+      - alert: MinimqDiskSlow
+        expr: minimq_disk_slow > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is much slower than those of the other members of {{ $labels.node_id }}; check the volume and its other users"
+
+      - alert: MinimqMasterUnreachable
+        expr: max_over_time(minimq_replication_unreachable[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was replaced as master, because the other members could not reach it; check its firewall"
 
       - alert: MinimqNameServerLeaderless
         expr: minimq_nameserver_leaderless > 0

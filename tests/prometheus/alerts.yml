@@ -35,6 +35,9 @@ tests:
       - {series: 'rocketmq_storage_dispatch_behind_bytes', values: '4096x60'}
       - {series: 'minimq_filter_failures_total', values: '3x60'}
       - {series: 'minimq_damaged_parts', values: '0x60'}
+      - {series: 'minimq_disk_hung', values: '0x60'}
+      - {series: 'minimq_disk_slow', values: '0x60'}
+      - {series: 'minimq_replication_unreachable', values: '0x60'}
       - {series: 'minimq_archive_failing', values: '0x60'}
       - {series: 'minimq_archive_lost_messages', values: '4x60'}
       - {series: 'minimq_consumer_lost_messages_total', values: '4x60'}
@@ -52,7 +55,9 @@ tests:
       - {series: 'up{job="minimq-namesrv",instance="n:5558"}', values: '1x60'}
       - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="0",instance="n:5558"}', values: '1x10 _x50'}
       - {series: 'minimq_healthy{instance="f:5559"}', values: '0x60'}
-      # These two have alerts of their own.
+      # These have alerts of their own.
+      - {series: 'minimq_healthy{instance="h:5557"}', values: '0x60'}
+      - {series: 'minimq_healthy{instance="s:5557"}', values: '0x60'}
       - {series: 'minimq_healthy{instance="a:5557"}', values: '0x60'}
       - {series: 'minimq_healthy{instance="n:5558"}', values: '0x60'}
       - {series: 'minimq_storage_writable{node_id="a",instance="a:5557"}', values: '0x60'}
@@ -73,6 +78,9 @@ tests:
       - {series: 'rocketmq_storage_dispatch_behind_bytes', values: '99999999x60'}
       - {series: 'minimq_filter_failures_total', values: '0+3x60'}
       - {series: 'minimq_damaged_parts', values: '1x60'}
+      - {series: 'minimq_disk_hung{instance="h:5557"}', values: '1x60'}
+      - {series: 'minimq_disk_slow{instance="s:5557"}', values: '1x60'}
+      - {series: 'minimq_replication_unreachable', values: '0x50 1 0x9'}
       - {series: 'minimq_nameserver_leaderless{instance="n:5558"}', values: '1x60'}
       - {series: 'process_open_fds{job="minimq-broker"}', values: '900x60'}
       - {series: 'process_max_fds{job="minimq-broker"}', values: '1000x60'}
@@ -87,6 +95,9 @@ tests:
           - {labels: '{alertname="MinimqBrokerGone"}', value: 1}
           - {labels: '{alertname="MinimqBrokerTakesNoMessages"}', value: 1}
           - {labels: '{alertname="MinimqUnhealthy"}', value: 1}
+          - {labels: '{alertname="MinimqDiskHangs"}', value: 1}
+          - {labels: '{alertname="MinimqDiskSlow"}', value: 1}
+          - {labels: '{alertname="MinimqMasterUnreachable"}', value: 1}
           - {labels: '{alertname="MinimqSlaveMissing"}', value: 1}
           - {labels: '{alertname="MinimqSlaveFarBehind"}', value: 1}
           - {labels: '{alertname="MinimqDiskAlmostFull"}', value: 1}
