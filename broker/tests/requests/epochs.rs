@@ -359,6 +359,7 @@ async fn a_sync_master_that_may_work_alone_first_asks_its_slaves_for_some_second
         slave.stop().await;
         master.stop().await;
         reboot(&after_power_cut);
+        forget_confirmed_offset(&store_of_slave);
 
         let master = Harness::start_in(after_power_cut, &of_master).await;
         let refused = master.call(send_request("T", &[], "early")).await;
@@ -386,6 +387,14 @@ async fn a_sync_master_that_may_work_alone_first_asks_its_slaves_for_some_second
         slave.stop().await;
         master.stop().await;
     }
+}
+
+/// As after a crash right before the checkpoint. A slave keeps what it knows to be confirmed.
+fn forget_confirmed_offset(folder: &TemporaryFolder) {
+    let path = folder.path().join("store/checkpoint");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[108..120].fill(0);
+    std::fs::write(path, bytes).unwrap();
 }
 
 /// Lets a replicated store see that its machine has started anew.
