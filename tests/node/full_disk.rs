@@ -11,6 +11,10 @@ const OPTIONS: &str = "--key cluster.key --set fileReservedTime=0";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers() {
+    // The portable calls reserve no room for a log file.
+    if minimq_common::system::is_portable() {
+        return;
+    }
     let Some(disk) = Mount::tmpfs() else {
         return skip("no right to mount a tmpfs");
     };
