@@ -69,6 +69,8 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
             && health
                 .lines()
                 .any(|line| line.contains("disk") && line.contains(&broker))
+            && health.contains("cannot write its Raft log")
+            && !health.contains("start the other name servers")
     });
 
     drop(fill);

@@ -217,8 +217,14 @@ async fn name_servers(cx: &Context) -> Vec<Finding> {
                 continue;
             }
         };
+        let health = Health::of_name_server(cx, server).await;
+        // Its disk is then the reason why it has no leader, and starting other name servers would not help.
+        let has_disk_problem = health
+            .problems()
+            .iter()
+            .any(|problem| problem.kind == ProblemKind::Disk && problem.impact == Impact::NotReady);
         // A name server without elections refuses the request.
-        if let Ok(None) = cx.admin.leading_name_server(server).await {
+        if !has_disk_problem && let Ok(None) = cx.admin.leading_name_server(server).await {
             found.push(finding(
                 Severity::Error,
                 "name server without leader",
@@ -227,10 +233,7 @@ async fn name_servers(cx: &Context) -> Vec<Finding> {
                 "start the other name servers of controllerDLegerPeers; if they run, this one's log names the cause, such as a lost disk",
             ));
         } else {
-            found.extend(unwell(
-                &format!("name server {server}"),
-                &Health::of_name_server(cx, server).await,
-            ));
+            found.extend(unwell(&format!("name server {server}"), &health));
         }
         let own: BTreeSet<String> = info
             .broker_addr_table
