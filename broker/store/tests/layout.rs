@@ -262,7 +262,10 @@ fn checkpoint_abort_lock_and_the_list_of_queues() {
     assert_eq!(i64_at(&file, 96), 0, "log start");
     let sum = crc32fast::hash(&file[96..104]).cast_signed();
     assert_eq!(i32_at(&file, 104), i64::from(sum), "CRC-32");
-    assert!(file[108..].iter().all(|byte| *byte == 0));
+    assert_eq!(i64_at(&file, 108), 0, "confirmed offset");
+    let sum = crc32fast::hash(&file[108..116]).cast_signed();
+    assert_eq!(i32_at(&file, 116), i64::from(sum), "CRC-32");
+    assert!(file[120..].iter().all(|byte| *byte == 0));
 
     let run = format!("ASYNC_FLUSH\t{}\n", RealDisk.boot_id());
     let abort = format!("{run}sum\t{:08x}\n", crc32fast::hash(run.as_bytes()));
