@@ -39,6 +39,11 @@ impl State {
                 ProblemKind::Disk,
                 consensus.lack_of_room(),
             );
+            let hangs = consensus.lack_of_room().is_none() && consensus.has_missed_election();
+            let hangs = hangs.then_some(
+                "the disk of this name server hangs, so the others have elected a master without it: check the volume of its controllerStorePath",
+            );
+            problems.add(Impact::NotReady, ProblemKind::Disk, hangs);
             let is_joining = consensus.leader().is_some() && !consensus.is_voter();
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");

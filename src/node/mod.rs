@@ -9,7 +9,7 @@
 //! | `settings` | the keys of the roles |
 //! | `roles` | starts, restarts and stops the roles |
 //! | `setup` | the catalog, the first user and `--apply` |
-//! | `progress` | whether it is ready |
+//! | `progress`, `slow_start` | whether it is ready |
 //! | `greetings` | what is wrong between this node and the others |
 //! | `welcome` | what it prints when it is ready |
 
@@ -24,6 +24,7 @@ mod progress;
 mod roles;
 mod settings;
 mod setup;
+mod slow_start;
 mod welcome;
 
 use std::time::Instant;
@@ -81,6 +82,7 @@ async fn serve(options: &Options) -> Result<(), String> {
         _ = shutdown.requested() => return Ok(()),
     };
     roles::check_ports(options, &place)?;
+    let starting = slow_start::Starting::watch(&options.data);
     let folder = NodeFolder::open(options, &place)?;
     let settings = Settings {
         options,
@@ -100,6 +102,7 @@ async fn serve(options: &Options) -> Result<(), String> {
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let greetings = Greetings::new(&settings)?;
     let mut roles = Roles::start(&settings, config).await?;
+    drop(starting);
     welcome::announce_start(&settings);
     let mut progress = Progress::new(&settings, begun);
     let served = tokio::select! {

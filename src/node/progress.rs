@@ -115,10 +115,10 @@ impl<'s> Progress<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.place.set;
-        let not_in_sync = if !member.has_role {
-            Some(format!("{set} has no master yet"))
-        } else if !member.is_in_sync && member.is_sick {
+        let not_in_sync = if member.is_sick && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
+        } else if !member.has_role {
+            Some(format!("{set} has no master yet"))
         } else if !member.is_in_sync {
             Some(format!("this node has yet to copy all messages of {set}"))
         } else if member.in_sync < member.required {

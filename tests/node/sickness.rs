@@ -6,6 +6,7 @@ use minimq_client::{Message, Producer};
 use minimq_testkit::Mount;
 
 use super::*;
+use crate::broker_process::{Wire, broker_command};
 use crate::metrics::{figures_show, readiness, values};
 
 /// Each fault lasts while the file exists that its variable names.
@@ -101,8 +102,20 @@ async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
     std::fs::write(&fault, "").unwrap();
     ward.send_until("another master takes sends", || true).await;
     ward.assert_names(master, "hangs");
-    assert!(!ward.machines.is_ready(master));
+    let probe = ward.probe(master);
+    assert!(
+        probe.status != 0 && !probe.out.contains("no master"),
+        "{probe:?}"
+    );
+    let health = ward.machines.run("cluster health --stuck 1").out;
+    assert!(!health.contains("start the other name servers"), "{health}");
+    assert_says(&ward.machines.run("topic create Other").err, &["hangs"]);
 
+    ward.machines.node(master).kill();
+    ward.machines.node(master).spawn_again();
+    ward.machines
+        .node(master)
+        .line("check whether that disk hangs");
     std::fs::remove_file(fault).unwrap();
     let is_back = || ward.machines.is_ready(master);
     ward.send_until("the node is back", is_back).await;
@@ -128,6 +141,31 @@ async fn a_slow_master_hands_over_and_leaves_the_set_until_another_node_dies() {
     ward.machines.node(other.unwrap()).kill();
     let is_ready = || ward.machines.is_ready(slow);
     ward.send_until("the slow node is needed", is_ready).await;
+}
+
+#[test]
+fn a_lone_broker_that_does_not_wait_for_its_disk_refuses_sends_while_that_hangs() {
+    let folder = tempfile::tempdir().unwrap();
+    let (fault, store) = (folder.path().join("hung"), folder.path().join("store"));
+    let mut command = broker_command(&store, &[]);
+    command.env(
+        "LD_PRELOAD",
+        crate::preload::compile(folder.path(), SICK_DISK),
+    );
+    command
+        .env("SLOW", folder.path().join("slow"))
+        .env("HUNG", &fault);
+    let broker = Program::start(command);
+    let mut wire = Wire::connect(&broker.address).unwrap();
+    let mut send = || {
+        wire.send(1, 0, "one".to_owned()).unwrap();
+        wire.next().unwrap()
+    };
+    assert_eq!(send().code, 0);
+    std::fs::write(&fault, "").unwrap();
+    WAIT.until("a refusal", || send().remark().contains("the disk hangs"));
+    std::fs::remove_file(fault).unwrap();
+    WAIT.until("a send", || send().code == 0);
 }
 
 /// A process that waits for a frozen file system cannot be killed, so this has to be dropped first.

@@ -73,11 +73,8 @@ impl Replication {
             sync_monitor(&self.store).reset_times();
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
-        Vitals {
-            is_isolated: self.slaves.is_isolated(),
-            stall_ms: self.disk_stall_ms(),
-            sync_times: self.sync_times().filter(|_| sends_wait_for_syncs),
-        }
+        let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
+        Vitals::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times)
     }
 
     pub(crate) fn sickness(&self) -> Option<Sickness> {
@@ -138,13 +135,15 @@ impl Replication {
         if std::mem::replace(&mut *self.diagnosis.last.lock(), sickness) == sickness {
             return;
         }
-        // Producers that are refused ask for the route again, and so find the successor. Before the log, which may hang too.
-        let refuses = sickness == Some(Sickness::HungDisk) && self.role.is_elected();
+        // A refusal makes producers look for the successor. Without one, it tells them what `SYNC_FLUSH` says by a timeout.
+        let needs_refusal = self.role.is_elected() || !self.store.log_store().is_sync_flush();
+        let refuses = sickness == Some(Sickness::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
             path: self.config.get().store.store_path_root_dir.clone(),
             reason: "the disk hangs".to_owned(),
             until_restart: false,
         });
+        // Before the log, which may hang too.
         set_disk_hung(&self.store, refusal);
         match sickness {
             Some(sickness) => tracing::error!("{}", self.describe(sickness).reason),

@@ -112,10 +112,7 @@ impl SyncMonitor {
             if syncs >= MIN_SYNCS && bucket.start + MIN_WINDOW <= end {
                 // Each bucket has the same weight. Otherwise a moment of quick syncs would outweigh seconds of slow ones.
                 means.sort();
-                return Some(SyncTimes {
-                    median_us: means[means.len() / 2].as_micros() as i64,
-                    min_us: min.as_micros() as i64,
-                });
+                return Some(SyncTimes::new(means[means.len() / 2], min));
             }
         }
         None

@@ -218,13 +218,10 @@ async fn name_servers(cx: &Context) -> Vec<Finding> {
             }
         };
         let health = Health::of_name_server(cx, server).await;
-        // Its disk is then the reason why it has no leader, and starting other name servers would not help.
-        let has_disk_problem = health
-            .problems()
-            .iter()
-            .any(|problem| problem.kind == ProblemKind::Disk && problem.impact == Impact::NotReady);
-        // A name server without elections refuses the request.
-        if !has_disk_problem && let Ok(None) = cx.admin.leading_name_server(server).await {
+        // A name server without elections refuses the request. One with a failing disk would not be helped by starting others.
+        if health.disk_failure().is_none()
+            && let Ok(None) = cx.admin.leading_name_server(server).await
+        {
             found.push(finding(
                 Severity::Error,
                 "name server without leader",

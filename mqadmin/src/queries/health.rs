@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minimq_client::Error;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::health::{Impact, Problem, ProblemList};
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
 
 use super::answers::refusal;
 use crate::cause::is_denied;
@@ -89,6 +89,14 @@ impl Health {
             Self::Reported(list) => &list.problems,
             Self::NeedsAccount | Self::Away(_) => &[],
         }
+    }
+
+    /// The reason, if its disk keeps it from being ready.
+    pub(crate) fn disk_failure(&self) -> Option<&str> {
+        let is_it = |problem: &&Problem| {
+            (problem.kind, problem.impact) == (ProblemKind::Disk, Impact::NotReady)
+        };
+        Some(&self.problems().iter().find(is_it)?.reason)
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &Problem> {

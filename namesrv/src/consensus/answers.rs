@@ -351,11 +351,11 @@ impl Consensus {
     }
 
     /// While its disk hangs, this name server cannot learn of another leader. But the members show that one has elected a master.
-    fn has_missed_election(&self) -> bool {
+    pub(crate) fn has_missed_election(&self) -> bool {
         let brokers = self.brokers.lock();
         let is_outdated =
             |(name, set): (&str, &BrokerSet)| brokers.newest_epoch(name, set) > set.epoch;
-        self.log.is_writing() && self.machine.read(|sets| sets.iter().any(is_outdated))
+        self.log.is_stalled() && self.machine.read(|sets| sets.iter().any(is_outdated))
     }
 
     fn metadata(&self, done: Command) -> Command {

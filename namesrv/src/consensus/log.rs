@@ -27,6 +27,7 @@ use super::{Server, Types};
 const NAME: &str = "log";
 const NEXT_NAME: &str = "log.next";
 const CORRUPT_NAME: &str = "log.corrupt";
+const STALLED_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: [u8; 4] = *b"mqRL";
 const HEAD_LEN: usize = 20;
 /// A file below this length is not replaced. Tests replace theirs often.
@@ -201,6 +202,8 @@ pub(super) struct Log {
     content: Mutex<Content>,
     writer: Mutex<Writer>,
     sync_time: Mutex<Duration>,
+    /// When the last write began.
+    write_start: Mutex<Instant>,
     pub(super) room: Room,
 }
 
@@ -278,6 +281,7 @@ impl Log {
             content: Mutex::new(content),
             writer: Mutex::new(writer),
             sync_time: Mutex::default(),
+            write_start: Mutex::new(Instant::now()),
             room,
         })
     }
@@ -302,6 +306,11 @@ impl Log {
         self.writer.is_locked()
     }
 
+    /// Whether a write has been under way for long.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_writing() && self.write_start.lock().elapsed() > STALLED_AFTER
+    }
+
     /// How long the last write with a sync took. Snapshots do not count: a vote is much smaller.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
@@ -315,6 +324,7 @@ impl Log {
             .map(serde_json::to_vec)
             .collect::<Result<_, _>>()?;
         let mut writer = self.writer.lock();
+        *self.write_start.lock() = Instant::now();
         if let Some(failure) = &writer.failure {
             return Err(io::Error::other(failure.clone()));
         }

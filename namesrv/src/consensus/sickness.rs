@@ -183,10 +183,10 @@ impl Brokers {
             let sick = members.filter(|(_, broker)| is_sick(&broker.condition, now));
             sick.map(|(id, _)| *id).collect()
         };
-        Verdict {
-            slow: ids(Condition::is_slow),
-            unreachable: ids(Condition::is_unreachable),
-        }
+        let mut verdict = Verdict::default();
+        verdict.slow = ids(Condition::is_slow);
+        verdict.unreachable = ids(Condition::is_unreachable);
+        verdict
     }
 
     /// The in-sync slaves that could replace a sick master now.

@@ -1,5 +1,7 @@
 //! What the members of an elected set report about their disks and links, and what the name servers conclude from that.
 
+use std::time::Duration;
+
 use crate::body::body;
 
 /// The field of a member's report that has its [`Vitals`].
@@ -13,6 +15,7 @@ pub const HUNG_AFTER_MS: i64 = 3_000;
 body! {
     /// How long the syncs of the log have taken, over the last seconds in which there were any.
     #[derive(Copy, Eq)]
+    #[non_exhaustive]
     pub struct SyncTimes: Standard {
         /// The usual time, µs.
         median_us: i64 = "medianMicros";
@@ -21,9 +24,20 @@ body! {
     }
 }
 
+impl SyncTimes {
+    /// Times with these fields.
+    pub fn new(median: Duration, min: Duration) -> Self {
+        Self {
+            median_us: median.as_micros() as i64,
+            min_us: min.as_micros() as i64,
+        }
+    }
+}
+
 body! {
     /// What a member measures about itself. The default, which stands for an earlier release, is a healthy member.
     #[derive(Copy, Eq)]
+    #[non_exhaustive]
     pub struct Vitals: Standard {
         /// Whether the member is a master that needs a slave, and has a lease from none.
         is_isolated: bool = "isolated";
@@ -34,9 +48,21 @@ body! {
     }
 }
 
+impl Vitals {
+    /// Vitals with these fields.
+    pub fn new(is_isolated: bool, stall_ms: i64, sync_times: Option<SyncTimes>) -> Self {
+        Self {
+            is_isolated,
+            stall_ms,
+            sync_times,
+        }
+    }
+}
+
 body! {
     /// The members of a set that the name servers treat as sick, by `brokerId`. A member with a hung disk knows that by itself.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Verdict: Standard {
         /// Their disks are much slower than those of the others.
         slow: Vec<i64> = "slow";

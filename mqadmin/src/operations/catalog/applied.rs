@@ -11,11 +11,14 @@ use tokio::time::{Instant, sleep};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::catalog::revision;
+use crate::queries::health::Health;
 use crate::topology::{CatalogView, SetView};
 
 /// Sets obey within a second. The rest is for a busy machine.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(20);
+/// How often a slave that lacks the change is asked whether its disk is the cause. Waiting is useless then.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The entries that a change is about. Others may be pending for reasons of their own.
 #[derive(Clone, Copy)]
@@ -129,6 +132,7 @@ impl Wait<'_> {
     }
 
     async fn for_broker(&self, addr: &str) -> Option<Lag> {
+        let mut disk_checked = Instant::now();
         loop {
             let report = match self.cx.admin.catalog_standing(addr).await {
                 Ok(report) => report,
@@ -148,6 +152,13 @@ impl Wait<'_> {
                 } else {
                     Lag::Away(reason)
                 });
+            }
+            if !report.is_master && disk_checked.elapsed() >= DISK_CHECK_INTERVAL {
+                disk_checked = Instant::now();
+                let health = Health::of_broker(&self.cx.admin.broker_runtime(addr).await);
+                if let Some(reason) = health.disk_failure() {
+                    return Some(Lag::Behind(reason.to_owned()));
+                }
             }
             sleep(POLL_PAUSE).await;
         }

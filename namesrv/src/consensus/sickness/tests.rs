@@ -1,28 +1,20 @@
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::*;
 use crate::consensus::state::Member;
 
-fn syncs_in(ms: i64) -> Vitals {
-    let (median_us, min_us) = (ms * 1000, ms * 1000);
-    Vitals {
-        sync_times: Some(SyncTimes { median_us, min_us }),
-        ..Vitals::default()
-    }
+fn syncs_in(ms: u64) -> Vitals {
+    let time = Duration::from_millis(ms);
+    Vitals::new(false, 0, Some(SyncTimes::new(time, time)))
 }
 
 fn stalled(stall_ms: i64) -> Vitals {
-    Vitals {
-        stall_ms,
-        ..syncs_in(1)
-    }
+    Vitals::new(false, stall_ms, None)
 }
 
 fn isolated() -> Vitals {
-    Vitals {
-        is_isolated: true,
-        ..syncs_in(1)
-    }
+    Vitals::new(true, 0, None)
 }
 
 /// Broker 0 is master, and all three are in sync.
