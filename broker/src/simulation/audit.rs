@@ -28,8 +28,9 @@ pub(super) struct Audit {
     last: Option<(Range<i64>, Vec<u8>)>,
     /// The last offset of each queue.
     queues: BTreeMap<(String, i32), i64>,
-    /// The tables after the journal's record of an epoch at a log offset. A former master may have another record there.
-    tables: BTreeMap<(Option<i64>, i64), Vec<String>>,
+    /// The tables after the journal's record of an epoch at a log offset. A former master may have another record there. The epoch is
+    /// given by its mark, because a master whose disk was rolled back uses a number again.
+    tables: BTreeMap<(Option<u64>, i64), Vec<String>>,
     floors: FloorAudit,
     /// How often each message has reached its topic.
     arrivals: BTreeMap<usize, usize>,
@@ -222,7 +223,11 @@ impl Audit {
             super::floors::check_queues(host.broker());
             let own = content_of(journal.tables());
             let epochs = host.broker().store.log_store().epochs();
-            let epoch = epochs.map(|own| own.last_epoch(PhysicalOffset(at + 1)));
+            let epochs = epochs.into_iter().flat_map(|own| own.epochs);
+            let epoch = epochs
+                .rev()
+                .find(|epoch| epoch.start <= PhysicalOffset(at))
+                .map(|epoch| epoch.mark);
             let known = self
                 .tables
                 .entry((epoch, at))

@@ -30,6 +30,8 @@ fn roll_back(set: &mut Set) {
         }
         set.hosts[id].kill();
         set.hosts[id].disk = snapshot;
+        // The host is back within this tick, as a slave with old tables. Actors must not take it for the master.
+        set.model.get().master.take_if(|master| *master == id);
         set.note(format!("{id} is killed, and its disk is rolled back"));
         set.hosts[id].start();
     }

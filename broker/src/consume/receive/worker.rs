@@ -373,6 +373,8 @@ impl GroupWorker {
             } else {
                 durable.await
             };
+            // While this master's disk hung, a successor may have delivered later messages.
+            let outcome = outcome.and_then(|()| receives.log.refuse_changes());
             let answer = Answer::to(&waiter.request, &batch);
             let job = match outcome {
                 Ok(()) => Job::Confirmed(answer),
