@@ -307,6 +307,7 @@ impl Follower<'_> {
         }
         let master_log = joined?;
         let own = Range::of(self.ha.store.log());
+        let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
                 self.cut_policy = self.ha.cut_policy(master_log);
@@ -316,6 +317,14 @@ impl Follower<'_> {
                 if own.is_empty() || range::share_an_epoch(&epochs, master_log) {
                     self.ha.role.files.belongs_to(&self.ha.identity.name);
                 }
+                lost_from = match start {
+                    Err(LogMismatch::Lost(at)) => Some(at),
+                    // The master could not copy across the gap between the logs, but another member can be elected.
+                    Err(LogMismatch::Emptied { .. }) if self.ha.role.is_elected() => {
+                        range::divergence(own, &epochs, master_log)
+                    }
+                    _ => None,
+                };
                 (start, master_log.end)
             }
             None => {
@@ -328,7 +337,7 @@ impl Follower<'_> {
         self.has_connected = true;
         // An elected master would be elected again and again if only a member that cannot lead had the records.
         let can_restore = !self.ha.role.is_elected() || self.ha.role.files.is_electable();
-        if let Err(LogMismatch::Lost(at)) = start
+        if let Some(at) = lost_from
             && self.cut_policy.forbids_cut_at(at)
             && can_restore
         {

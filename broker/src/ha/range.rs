@@ -116,6 +116,12 @@ pub(super) struct CopyStart {
     is_same_log: bool,
 }
 
+/// The offset up to which the master's log equals that of a slave with these epochs. `None` without a common epoch.
+pub(super) fn divergence(own: Range, epochs: &[Epoch], master: &MasterLog) -> Option<i64> {
+    let (own_end, end) = (PhysicalOffset(own.end), PhysicalOffset(master.end));
+    common_point((epochs, own_end), (&master.epochs, end)).map(PhysicalOffset::get)
+}
+
 impl CopyStart {
     /// For a RocketMQ 4.9.8 master, of whose log only the range is known.
     pub(super) fn by_range(own: Range, theirs: Range, compared: i64) -> Result<Self, LogMismatch> {
@@ -149,10 +155,8 @@ impl CopyStart {
             return Err(LogMismatch::Unrelated);
         }
         let begin = Self::by_range(own, Range { first, end }, compared)?;
-        let own_end = PhysicalOffset(own.end);
-        let end = PhysicalOffset(end);
-        match common_point((epochs, own_end), (&master.epochs, end)) {
-            Some(point) if point < own_end => Err(LogMismatch::Lost(point.get())),
+        match divergence(own, epochs, master) {
+            Some(point) if point < own.end => Err(LogMismatch::Lost(point)),
             Some(_) => Ok(Self {
                 is_same_log: true,
                 ..begin

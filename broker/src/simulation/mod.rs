@@ -191,7 +191,7 @@ fn seeds_with_rare_crossings_pass() {
     let of_stores = [134, 270, 1203].map(|seed| (seed, lone_store::run as Course));
     let of_sets =
         [192, 761, 867, 1093, 1642, 1818].map(|seed| (seed, World::run_with_damage as Course));
-    let of_sick_sets = [(212, sickness::run as Course)];
+    let of_sick_sets = [(212, sickness::run as Course), (612, rollback::run)];
     for (seed, course) in [
         &of_brokers[..],
         &of_clusters,

@@ -20,6 +20,7 @@ use crate::simulation::model::{
 };
 use crate::simulation::now_ms;
 use crate::simulation::scenario::{ACCOUNT, Access};
+use crate::simulation::world::QUIET_TICK;
 
 use super::dead_letters::INSPECTOR;
 use super::pulls::Reader;
@@ -118,12 +119,18 @@ impl Client {
             answered_ms: None,
             outcome: Outcome::Unknown,
         });
+        let is_forwarded = reach == Reach::Everything && !self.is_at_master();
         let outcome = self.call(request.with_ext("topic", topic)).await.outcome();
         self.note(format!(
             "the removal of {reach:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
-        removal.answered_ms = Some(now_ms());
+        // The slave that has forwarded it may fail before its master gets the request.
+        let late_ms = match outcome {
+            Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
+            _ => 0,
+        };
+        removal.answered_ms = Some(now_ms() + late_ms);
         removal.outcome = outcome;
         outcome
     }
