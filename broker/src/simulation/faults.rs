@@ -206,13 +206,7 @@ pub(super) fn delete_old_files(set: &mut Set) {
 /// One round of a host's cleaner. It deletes nothing that the audit has not read.
 fn clean(set: &mut Set, host: usize) {
     let store = set.hosts[host].broker().store.clone();
-    if set.audit.position()
-        < store
-            .log()
-            .dispatch_limit()
-            .min(store.dispatcher().position())
-            .get()
-    {
+    if set.audit.position() < store.dispatcher().position().get() {
         return;
     }
     if store.cleaner().round().log_files > 0 {
