@@ -56,7 +56,8 @@ impl Syncs {
             Duration::ZERO
         };
         if let Some(sync) = self.running.take_if(|sync| now - sync.start >= delay) {
-            monitor.finish(sync, now);
+            let time = now - sync.start;
+            monitor.finish(sync, time);
         }
         self.running.is_none()
     }

@@ -89,6 +89,15 @@ struct Round {
     left: VecDeque<Waiting>,
 }
 
+/// What one flush has done.
+#[derive(Default)]
+struct FlushStats {
+    /// How many senders were answered.
+    answered: usize,
+    /// `None`: no sync was needed.
+    sync_time: Option<Duration>,
+}
+
 /// Settings that can change at run time.
 #[derive(Clone, Copy)]
 struct Settings {
@@ -281,23 +290,37 @@ impl Flusher {
         self.flush_and_answer().map(|_| ())
     }
 
-    /// Returns how many senders were answered.
-    fn flush_and_answer(&self) -> Result<usize, Arc<Refusal>> {
+    fn flush_and_answer(&self) -> Result<FlushStats, Arc<Refusal>> {
         let mut round = self.flushing.lock();
         let flushed = self.flush_published();
-        let answered = self.answer(&flushed, &mut round);
-        flushed.map(|()| answered)
+        let answered = self.answer(flushed.as_ref().err(), &mut round);
+        flushed.map(|sync_time| FlushStats {
+            answered,
+            sync_time,
+        })
     }
 
-    /// For a store without threads, whose user plays a slow sync in the [`SyncMonitor`](crate::sync_monitor::SyncMonitor). A failure
-    /// shuts the gate, and the waiters hear of it.
+    /// A flush of the flush thread. The monitor also sees a hung sync of another thread here, because this flush waits for it.
+    fn flush_monitored(&self) -> FlushStats {
+        let bytes = u64::try_from(self.unflushed()).unwrap_or(0);
+        let sync = self.log.syncs.start(time_since_boot(), bytes);
+        let stats = self.flush_and_answer().unwrap_or_default();
+        match stats.sync_time {
+            Some(time) => self.log.syncs.finish(sync, time),
+            None => self.log.syncs.finish_untimed(sync),
+        }
+        stats
+    }
+
+    /// For a store without threads. A failure shuts the gate, and the waiters hear of it.
     pub(crate) fn flush_if_wanted(&self) {
-        if self.is_wanted() && !self.log.syncs.is_running() {
+        if self.is_wanted() {
             let _ = self.flush();
         }
     }
 
-    fn flush_published(&self) -> Result<(), Arc<Refusal>> {
+    /// Returns how long the sync took, or `None` if everything was on disk already.
+    fn flush_published(&self) -> Result<Option<Duration>, Arc<Refusal>> {
         // After a failure, another sync could report success although bytes were lost.
         if let Some(failure) = self.gate.failure() {
             return Err(failure);
@@ -305,27 +328,21 @@ impl Flusher {
         let store_timestamp = self.log.last_store_timestamp();
         let (from, to) = (self.log.flushed_offset().get(), self.log.max_offset().get());
         if from >= to {
-            return Ok(());
+            return Ok(None);
         }
         let counters = &self.log.counters;
         let begun = Instant::now();
         let bytes = u64::try_from(to - from).unwrap_or(0);
-        // The time of a store without threads is simulated.
-        let is_timed = !self.log.disk.is_without_threads();
-        let sync = is_timed.then(|| self.log.syncs.start(time_since_boot(), bytes));
-        let synced = self.sync_range(from, to);
-        if let Some(sync) = sync {
-            self.log.syncs.finish(sync, time_since_boot());
-        }
-        synced?;
-        let nanos = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.sync_range(from, to)?;
+        let time = begun.elapsed();
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         add(&counters.flushes, 1);
         add(&counters.flush_nanos, nanos);
         add(&counters.flushed_bytes, bytes);
         counters.flush_nanos_max.fetch_max(nanos, Ordering::Relaxed);
         self.checkpoint.set_flushed(to, store_timestamp);
         self.log.set_flushed(to);
-        Ok(())
+        Ok(Some(time))
     }
 
     fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
@@ -340,12 +357,12 @@ impl Flusher {
     }
 
     /// Answers the senders whose messages are on disk, or all of them after a failure. Returns how many.
-    fn answer(&self, flushed: &Result<(), Arc<Refusal>>, round: &mut Round) -> usize {
+    fn answer(&self, failure: Option<&Arc<Refusal>>, round: &mut Round) -> usize {
         let end = self.log.flushed_offset().get();
         {
             let mut queue = self.queue.lock();
             for waiting in queue.waiting.drain(..) {
-                if flushed.is_err() || waiting.end <= end {
+                if failure.is_some() || waiting.end <= end {
                     round.done.push(waiting);
                 } else {
                     round.left.push_back(waiting);
@@ -357,8 +374,8 @@ impl Flusher {
         let answered = round.done.len();
         add(&self.log.counters.flush_waiters, answered as u64);
         for waiting in round.done.drain(..) {
-            waiting.waiter.done(match flushed {
-                Err(failure) if waiting.end > end => FlushOutcome::Failed(Arc::clone(failure)),
+            waiting.waiter.done(match failure {
+                Some(failure) if waiting.end > end => FlushOutcome::Failed(Arc::clone(failure)),
                 _ => FlushOutcome::Flushed,
             });
         }
@@ -386,7 +403,7 @@ impl Flusher {
             let due = || (self.settings()).is_due(self.unflushed(), last_flush.elapsed());
             if self.is_wanted() || due() {
                 last_flush = last_look;
-                answered = self.flush_and_answer().unwrap_or(0);
+                answered = self.flush_monitored().answered;
                 sync_time = last_flush.elapsed();
             }
             if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {

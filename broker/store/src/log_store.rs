@@ -99,7 +99,10 @@ impl LogStore {
     /// Does on this thread what the preallocator and the flusher would do now.
     pub(crate) fn work_here(&self) {
         self.preallocator.work_here();
-        self.flusher.flush_if_wanted();
+        // The flusher would be busy with the slow sync that the simulation has entered in the monitor.
+        if !self.log.syncs.is_running() {
+            self.flusher.flush_if_wanted();
+        }
     }
 
     pub(crate) fn appender(&self) -> &Appender {

@@ -56,9 +56,9 @@ impl SyncMonitor {
         RunningSync { start: now, due }
     }
 
-    /// A sync of the log has ended.
-    pub fn finish(&self, sync: RunningSync, now: Duration) {
-        let (start, time) = (sync.start, now.saturating_sub(sync.start));
+    /// A sync of the log has ended after `time`.
+    pub fn finish(&self, sync: RunningSync, time: Duration) {
+        let (start, now) = (sync.start, sync.start + time);
         self.finish_untimed(sync);
         let buckets = &mut self.0.lock().buckets;
         match buckets.back_mut() {
@@ -133,7 +133,7 @@ mod tests {
     /// Runs syncs of `each_ms` one after the other.
     fn run(monitor: &SyncMonitor, during_ms: std::ops::Range<u32>, each_ms: u32) {
         for start in during_ms.step_by(each_ms as usize) {
-            monitor.finish(monitor.start(start * MS, 0), (start + each_ms) * MS);
+            monitor.finish(monitor.start(start * MS, 0), each_ms * MS);
         }
     }
 
