@@ -2,4 +2,5 @@
 
 pub use crate::byte_count::{ByteCount, Charge};
 pub use crate::escape::{escape_line, escape_lines};
+pub use crate::ticks::{TicksGuard, blocking_ticks};
 pub use crate::unidentified::{EvictionToken, UnidentifiedConnections};

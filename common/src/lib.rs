@@ -58,6 +58,7 @@ pub mod similar;
 pub mod system;
 #[doc(hidden)]
 pub mod temporary;
+mod ticks;
 #[doc(hidden)]
 pub mod tls;
 mod unidentified;

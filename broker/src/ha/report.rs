@@ -266,7 +266,7 @@ impl Replication {
             )
         };
         let leads = phase == Phase::Leading && !self.config.get().is_slave();
-        self.slaves.set_slow(self.diagnosis.verdict().slow);
+        self.slaves.set_slow(self.diagnosis.slow_members());
         let proposal = leads.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let own = std::iter::once(self.identity.id);

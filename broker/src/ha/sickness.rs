@@ -3,11 +3,10 @@
 //! The broker itself notices a hung disk. The rest needs a comparison with the other members, which the name servers make.
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use minimq_common::internal::blocking_ticks;
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use minimq_protocol::internal::sickness::{HUNG_AFTER_MS, SyncTimes, Verdict, Vitals};
 use minimq_store::Refusal;
@@ -43,11 +42,16 @@ impl Diagnosis {
         *self.verdict.lock() = Some((verdict, boot_time()));
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    fn read_verdict<T>(&self, read: impl FnOnce(&Verdict) -> T) -> T {
         match &*self.verdict.lock() {
-            Some((verdict, arrival)) if boot_time() < *arrival + VERDICT_LIFE => verdict.clone(),
-            _ => Verdict::default(),
+            Some((verdict, arrival)) if boot_time() < *arrival + VERDICT_LIFE => read(verdict),
+            _ => read(&Verdict::default()),
         }
+    }
+
+    /// The `brokerId`s of the members with slow disks.
+    pub(super) fn slow_members(&self) -> Vec<i64> {
+        self.read_verdict(|verdict| verdict.slow.clone())
     }
 }
 
@@ -78,17 +82,20 @@ impl Replication {
     }
 
     pub(crate) fn sickness(&self) -> Option<Sickness> {
-        let (verdict, id) = (self.diagnosis.verdict(), self.identity.id);
         if self.disk_hangs() {
-            Some(Sickness::HungDisk)
-        } else if verdict.slow.contains(&id) {
-            Some(Sickness::SlowDisk)
-        } else {
-            verdict
-                .unreachable
-                .contains(&id)
-                .then_some(Sickness::Unreachable)
+            return Some(Sickness::HungDisk);
         }
+        let id = self.identity.id;
+        self.diagnosis.read_verdict(|verdict| {
+            if verdict.slow.contains(&id) {
+                Some(Sickness::SlowDisk)
+            } else {
+                verdict
+                    .unreachable
+                    .contains(&id)
+                    .then_some(Sickness::Unreachable)
+            }
+        })
     }
 
     /// The cause and the remedy of a sickness, for health and the log.
@@ -153,13 +160,10 @@ impl Replication {
 
     /// Checks until the broker stops. That takes a thread, because a frozen disk blocks those of the runtime.
     pub(crate) async fn watch_sickness(self: Arc<Self>) {
-        let (_until_stop, stop) = mpsc::channel::<Infallible>();
+        let (_guard, ticks) = blocking_ticks(CHECK_INTERVAL);
         let ha = self.clone();
-        self.tasks.spawn_blocking(move || {
-            while stop.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                ha.check_sickness();
-            }
-        });
+        self.tasks
+            .spawn_blocking(move || ticks.for_each(|()| ha.check_sickness()));
         self.stopping.cancelled().await;
     }
 }

@@ -170,7 +170,6 @@ impl Consensus {
         let vitals = vitals.map(|json| Vitals::from_json(json.as_bytes()));
         let vitals = vitals.transpose()?.unwrap_or_default();
         let is_too_slow = brokers.examine(&report, vitals, &set, self.now_ms());
-        let verdict = brokers.verdict(report.broker_name, self.now_ms());
         self.has_report.notify_one();
         let is_wanted = brokers.steps_down(&report, self.now_ms());
         let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
@@ -196,9 +195,14 @@ impl Consensus {
         };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
-        let done = match leads {
-            true => done.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire())),
-            false => done,
+        let done = if leads {
+            let verdict = self
+                .brokers
+                .lock()
+                .verdict(report.broker_name, self.now_ms());
+            done.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire()))
+        } else {
+            done
         };
         Ok(done.with_header(&ReportMemberResponse {
             epoch: set.epoch,
@@ -352,10 +356,13 @@ impl Consensus {
 
     /// While its disk hangs, this name server cannot learn of another leader. But the members show that one has elected a master.
     pub(crate) fn has_missed_election(&self) -> bool {
+        if !self.log.is_stalled() {
+            return false;
+        }
         let brokers = self.brokers.lock();
         let is_outdated =
             |(name, set): (&str, &BrokerSet)| brokers.newest_epoch(name, set) > set.epoch;
-        self.log.is_stalled() && self.machine.read(|sets| sets.iter().any(is_outdated))
+        self.machine.read(|sets| sets.iter().any(is_outdated))
     }
 
     fn metadata(&self, done: Command) -> Command {

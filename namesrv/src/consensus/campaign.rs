@@ -86,14 +86,13 @@ impl Consensus {
         let Some(rank) = followers.position(|id| id == self.member) else {
             return false;
         };
-        let is_silent = || self.led_at.lock().elapsed() > PROBE_AFTER + STAGGER * rank as u32;
-        if !is_silent() || !self.brokers.lock().watches_any() {
+        let max_silence = PROBE_AFTER + STAGGER * rank as u32;
+        let silence = || self.led_at.lock().elapsed();
+        if silence() <= max_silence || !self.brokers.lock().watches_any() {
             return false;
         }
         // A leader on the disk of a hung master answers the probe, but cannot store the election of a successor.
-        let has_had_time = self.led_at.lock().elapsed()
-            > PROBE_AFTER + STAGGER * rank as u32 + self.time_for_disk();
-        if has_had_time && self.is_election_due() {
+        if silence() > max_silence + self.time_for_disk() && self.is_election_due() {
             return true;
         }
         let answer = timeout(
@@ -103,7 +102,7 @@ impl Consensus {
         .await;
         let lives =
             matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::of_member(leader)) == leader);
-        !lives && is_silent()
+        !lives && silence() > max_silence
     }
 
     fn is_election_due(&self) -> bool {

@@ -8,7 +8,7 @@ use minimq_protocol::header::ReportMemberRequest;
 use super::decide::{Heartbeat, SILENCE_MS, Why};
 use super::sickness::Condition;
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_fine};
-use super::suspicion::{STALL_MS, Watch};
+use super::suspicion::{MAX_REPORT_GAP_MS, Watch};
 
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
@@ -171,7 +171,7 @@ impl Brokers {
                 return Err(Refused::Full);
             }
         }
-        if now - std::mem::replace(&mut self.last_report_ms, now) > STALL_MS {
+        if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_REPORT_GAP_MS {
             self.awake_since_ms = now;
         }
         let broker = Broker {

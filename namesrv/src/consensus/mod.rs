@@ -17,6 +17,8 @@ mod campaign;
 mod catalog;
 mod decide;
 mod disk;
+#[cfg(test)]
+mod fixtures;
 mod foreign;
 mod formation;
 mod heard;

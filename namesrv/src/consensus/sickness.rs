@@ -126,7 +126,7 @@ impl Condition {
 }
 
 /// The members of `set` that report.
-fn living<'b>(
+pub(super) fn living<'b>(
     set: &'b BrokerSet,
     brokers: &'b BTreeMap<i64, Broker>,
     now: i64,

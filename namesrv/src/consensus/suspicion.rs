@@ -9,12 +9,13 @@ use minimq_protocol::header::ReportMemberRequest;
 
 use super::decide::{Decision, next};
 use super::heard::{Broker, Brokers};
+use super::sickness::living;
 use super::state::{BrokerSet, Sets};
 
 /// The time that a broker gets to connect again and report, ms.
 const RECONNECT_MS: i64 = 300;
 /// If no broker at all has reported for this long, this name server was stalled or cut off, ms.
-pub(super) const STALL_MS: i64 = 700;
+pub(super) const MAX_REPORT_GAP_MS: i64 = 700;
 
 /// When a broker with `quickFailover` is suspected.
 #[derive(Clone, Copy, Debug)]
@@ -113,16 +114,16 @@ impl Brokers {
         if !has_restarted && !self.is_suspected(master) {
             return None;
         }
-        let others = brokers.iter().filter(|(id, broker)| {
-            let is_slave = Some(**id) != set.master && set.members.get(id) == Some(&broker.member);
-            is_slave && broker.is_there(now) && !broker.heard.leaving && !self.is_suspected(broker)
-        });
+        let others: Vec<_> = living(set, brokers, now)
+            .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
+            .collect();
         // A slave that is out for its slow disk keeps copying, and is in sync as soon as it is needed.
-        let has_spare = others.clone().count() > 1
-            && others
-                .clone()
-                .any(|(_, slave)| slave.condition.is_slow(now));
-        let others = others.map(|(id, broker)| (*id, &broker.heard)).collect();
+        let has_spare =
+            others.len() > 1 && others.iter().any(|(_, slave)| slave.condition.is_slow(now));
+        let others = others
+            .iter()
+            .map(|(id, slave)| (*id, &slave.heard))
+            .collect();
         let decision = next(set, &others, None);
         matches!(&decision, Decision::Elect { in_sync, may_lose: false, .. } if in_sync.len() > 1 || has_spare)
             .then_some(decision)
@@ -132,7 +133,7 @@ impl Brokers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::state::Member;
+    use crate::consensus::fixtures::{report_of, set_of_three};
 
     /// Broker 0 is master. All three have reported at the time 0, each on the connection with its id.
     struct Scene {
@@ -142,21 +143,9 @@ mod tests {
 
     impl Scene {
         fn new() -> Self {
-            let member = Member {
-                store: "s".into(),
-                addr: "h:1".into(),
-                ha_addr: "h:2".into(),
-            };
-            let set = BrokerSet {
-                epoch: 1,
-                version: 1,
-                master: Some(0),
-                in_sync: [0, 1, 2].into(),
-                members: (0..3).map(|id| (id, member.clone())).collect(),
-            };
             let mut scene = Self {
                 brokers: Brokers::default(),
-                set,
+                set: set_of_three(),
             };
             scene.elects_after(&[0, 1, 2], 0..=0);
             scene
@@ -166,17 +155,7 @@ mod tests {
         fn elects_after(&mut self, ids: &[i64], times: std::ops::RangeInclusive<i64>) -> bool {
             for now in times.clone().step_by(100) {
                 for &broker_id in ids {
-                    let report = ReportMemberRequest {
-                        broker_name: "a",
-                        broker_id,
-                        store_id: "s",
-                        broker_addr: "h:1",
-                        ha_server_addr: "h:2",
-                        epoch: 1,
-                        intact: true,
-                        electable: true,
-                        ..Default::default()
-                    };
+                    let report = report_of(broker_id, 1);
                     self.brokers.hear(&report, None, now).unwrap();
                     self.brokers.watch(&report, 1500, broker_id as u64);
                 }

@@ -36,6 +36,12 @@ pub(crate) struct Now {
     pub(crate) least: usize,
 }
 
+impl Now {
+    fn is_within(&self, then: Duration, limit: Duration) -> bool {
+        self.time.saturating_sub(then) <= limit
+    }
+}
+
 /// The slaves of a master that may be in sync.
 #[derive(Debug, Default)]
 pub(crate) struct InSync {
@@ -89,10 +95,14 @@ struct Known {
     keeps_up: bool,
     /// Whether it belongs in the in-sync set: it keeps up and is quick or needed, or it stalls together with the others.
     is_wanted: bool,
-    /// Whether confirmations wait for this slave.
-    counts: bool,
     /// It has said that it stops.
     leaves: bool,
+}
+
+impl Known {
+    fn may_take_over(&self, agreed: Option<&Agreed>) -> bool {
+        agreed.is_some_and(|agreed| agreed.has(self.member.broker_id))
+    }
 }
 
 impl InSync {
@@ -108,7 +118,6 @@ impl InSync {
                 mark: (now.end, now.time),
                 keeps_up: false,
                 is_wanted: false,
-                counts: false,
                 leaves: false,
             });
             self.slaves.len() - 1
@@ -242,13 +251,12 @@ impl InSync {
 
     /// Updates the set and the confirmed offset for the current time.
     pub(crate) fn pass(&mut self, now: &Now) {
-        let is_within = |then: Duration, limit| now.time.saturating_sub(then) <= limit;
         if self.limit(now.least).is_none() {
             self.confirm(now.end);
         }
-        self.had_time = !is_within(self.begun, now.patience);
+        self.had_time = !now.is_within(self.begun, now.patience);
         self.choose_slaves(now);
-        let is_awaited = |since| self.is_alone() && is_within(since, now.patience);
+        let is_awaited = |since| self.is_alone() && now.is_within(since, now.patience);
         self.resumed = self.resumed.filter(|since| is_awaited(*since));
         let has_enough = self.counting().count() + 1 >= now.least;
         if has_enough && self.resumed.is_none() && !self.lacks_one() {
@@ -257,21 +265,19 @@ impl InSync {
         }
     }
 
-    /// Decides which slaves keep up, belong in the in-sync set, and count.
+    /// Decides which slaves keep up, and which belong in the in-sync set.
     fn choose_slaves(&mut self, now: &Now) {
-        let is_within = |then: Duration, limit| now.time.saturating_sub(then) <= limit;
         let lags_at_most =
-            |slave: &Known, limit| slave.had_all.is_some_and(|then| is_within(then, limit));
-        let answers = |slave: &Known| !slave.leaves && is_within(slave.heard, now.patience);
+            |slave: &Known, limit| slave.had_all.is_some_and(|then| now.is_within(then, limit));
+        let answers = |slave: &Known| !slave.leaves && now.is_within(slave.heard, now.patience);
         let agreed = self.agreed.as_ref();
-        let may_take_over =
-            |slave: &Known| agreed.is_some_and(|agreed| agreed.has(slave.member.broker_id));
         let max_lag = match agreed {
             Some(_) => now.patience.max(MAX_LAG_OF_ONE_SYNC),
             None => now.patience,
         };
-        self.slaves
-            .retain(|slave| is_within(slave.heard, now.patience) || may_take_over(slave));
+        self.slaves.retain(|slave| {
+            now.is_within(slave.heard, now.patience) || slave.may_take_over(agreed)
+        });
         for slave in &mut self.slaves {
             let limit = if slave.keeps_up {
                 max_lag
@@ -288,7 +294,7 @@ impl InSync {
         }
         let all_stall = self
             .common_stall
-            .is_some_and(|then| is_within(then, now.patience));
+            .is_some_and(|then| now.is_within(then, now.patience));
 
         let is_quick =
             |slave: &Known| slave.keeps_up && !self.slow.contains(&slave.member.broker_id);
@@ -298,8 +304,7 @@ impl InSync {
         for slave in &mut self.slaves {
             slave.is_wanted = is_quick(slave)
                 || needs_slow && slave.keeps_up
-                || all_stall && answers(slave) && may_take_over(slave);
-            slave.counts = slave.is_wanted || may_take_over(slave);
+                || all_stall && answers(slave) && slave.may_take_over(agreed);
         }
     }
 
@@ -309,7 +314,9 @@ impl InSync {
     }
 
     fn counting(&self) -> impl Iterator<Item = &Known> {
-        self.slaves.iter().filter(|slave| slave.counts)
+        self.slaves
+            .iter()
+            .filter(|slave| slave.is_wanted || slave.may_take_over(self.agreed.as_ref()))
     }
 
     /// The slaves in sync. In an elected set the name servers must have agreed, since a slave cannot take over before

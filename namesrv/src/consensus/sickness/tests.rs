@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::*;
-use crate::consensus::state::Member;
+use crate::consensus::fixtures::{report_of, set_of_three};
 
 fn syncs_in(ms: u64) -> Vitals {
     let time = Duration::from_millis(ms);
@@ -27,20 +27,9 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let member = Member {
-            store: "s".into(),
-            addr: "h:1".into(),
-            ha_addr: "h:2".into(),
-        };
         Self {
             brokers: Brokers::default(),
-            set: BrokerSet {
-                epoch: 1,
-                version: 1,
-                master: Some(0),
-                in_sync: [0, 1, 2].into(),
-                members: (0..3).map(|id| (id, member.clone())).collect(),
-            },
+            set: set_of_three(),
             now: 0,
             hands_over: false,
         }
@@ -51,17 +40,7 @@ impl Scene {
         for _ in 0..for_ms / 250 {
             self.now += 250;
             for (broker_id, vitals) in (0..).zip(all) {
-                let report = ReportMemberRequest {
-                    broker_name: "a",
-                    broker_id,
-                    store_id: "s",
-                    broker_addr: "h:1",
-                    ha_server_addr: "h:2",
-                    epoch: self.set.epoch,
-                    intact: true,
-                    electable: true,
-                    ..Default::default()
-                };
+                let report = report_of(broker_id, self.set.epoch);
                 self.brokers.hear(&report, None, self.now).unwrap();
                 self.hands_over |= self.brokers.examine(&report, *vitals, &self.set, self.now);
             }

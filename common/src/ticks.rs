@@ -1,0 +1,19 @@
+//! A timer for work on a thread of its own, which must go on while a hung disk blocks the runtime.
+
+use std::convert::Infallible;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+/// Ends the ticks when it is dropped.
+#[derive(Debug)]
+pub struct TicksGuard {
+    _sender: mpsc::Sender<Infallible>,
+}
+
+/// Returns an iterator that blocks for `interval` before each item, and ends at once when the guard is dropped.
+pub fn blocking_ticks(interval: Duration) -> (TicksGuard, impl Iterator<Item = ()> + Send) {
+    let (_sender, receiver) = mpsc::channel();
+    let tick =
+        move || (receiver.recv_timeout(interval) == Err(RecvTimeoutError::Timeout)).then_some(());
+    (TicksGuard { _sender }, std::iter::from_fn(tick))
+}
