@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use minimq_common::internal::create_private_folder;
 use minimq_common::temporary::TemporaryFolder;
 
 /// A cluster does not start with less free space than this, bytes.
@@ -106,7 +107,7 @@ impl DataFolder {
 
 /// Marks a folder as a cluster's, unless it has other entries than the `allowed` ones.
 fn claim(path: &Path, allowed: &[&str]) -> Result<(), DataError> {
-    std::fs::create_dir_all(path).map_err(|source| io(path, source))?;
+    create_private_folder(path).map_err(|source| io(path, source))?;
     let mark = path.join(MARK);
     if mark.exists() {
         return Ok(());

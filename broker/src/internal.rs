@@ -45,6 +45,11 @@ pub async fn start_in_node(
     Ok(running)
 }
 
+/// Tells a broker that its node's list has no other machine.
+pub fn declare_lone_node(running: &Running) {
+    running.broker.role.declare_lone_node();
+}
+
 /// All that is wrong with a broker.
 pub fn health(running: &Running) -> ProblemList {
     running.broker.check_health()

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_common::memory;
+use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
 use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
 
-use crate::base::{Identity, StartError, bracketed};
+use crate::base::{Identity, StartError, bracketed, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::requests::BrokerService;
 use crate::services::Broker;
@@ -88,18 +89,25 @@ pub(crate) async fn identity(
             _ => address::own_ip().to_string(),
         });
     let address = format!("{}:{port}", bracketed(&host));
-    let store_host = address::resolve(&address).await.map_err(|_| {
+    let resolved = address::resolve(&address).await.map_err(|_| {
         StartError::Setting(format!(
             "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
         ))
     })?;
+    // Clients on other machines connect to the address in a message's id.
+    let store_ip = match keys.bind_ip() {
+        _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
+        Ok(ip) if !ip.is_unspecified() => ip,
+        _ => own_ip_towards(&[vec![address.clone()], name_servers_of(keys)].concat()).await,
+    };
     let ha_host = keys.broker.broker_ip2.clone().unwrap_or(host);
     Ok(Identity {
         cluster: keys.broker.broker_cluster_name.clone(),
         name: keys.broker.broker_name.clone(),
         id: keys.broker.broker_id,
         address,
-        store_host,
+        store_host: SocketAddr::new(store_ip, port),
+        resolved_ip: resolved.ip(),
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
     })
 }

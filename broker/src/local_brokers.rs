@@ -31,7 +31,7 @@ impl LocalBrokers {
         entries.push(Entry {
             config: running.broker.config.clone(),
             listener: PipeListener::of(running.server()),
-            source_ip: source_ip(identity.store_host.ip()),
+            source_ip: source_ip(identity.resolved_ip),
             identity,
         });
     }

@@ -167,7 +167,8 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
-    fs::create_dir_all(folder).map_err(io_error("create the folder", folder))?;
+    crate::private_folder::create_private_folder(folder)
+        .map_err(io_error("create the folder", folder))?;
 
     let _one_writer = lock_of(&target).lock();
     let old = match fs::metadata(&target) {

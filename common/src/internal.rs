@@ -2,5 +2,6 @@
 
 pub use crate::byte_count::{ByteCount, Charge};
 pub use crate::escape::{escape_line, escape_lines};
+pub use crate::private_folder::create_private_folder;
 pub use crate::ticks::{TicksGuard, blocking_ticks};
 pub use crate::unidentified::{EvictionToken, UnidentifiedConnections};

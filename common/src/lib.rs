@@ -44,6 +44,7 @@ pub mod memory;
 pub mod monitoring;
 #[doc(hidden)]
 pub mod names;
+mod private_folder;
 #[doc(hidden)]
 pub mod program;
 #[doc(hidden)]

@@ -1,9 +1,13 @@
 //! A temporary folder for servers in this process. It is removed even if their last tasks still write to it.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
+
+use crate::private_folder::OWNER_ONLY;
 
 /// How often removal is tried, and the pause between two attempts.
 const TRIES: u32 = 200;
@@ -21,6 +25,7 @@ impl TemporaryFolder {
     pub fn new() -> std::io::Result<Self> {
         tempfile::Builder::new()
             .prefix("minimq-")
+            .permissions(Permissions::from_mode(OWNER_ONLY))
             .tempdir()
             .map(Self)
     }
@@ -49,6 +54,15 @@ impl Drop for TemporaryFolder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_is_private() {
+        let folder = TemporaryFolder::new().unwrap();
+        assert_eq!(
+            folder.path().metadata().unwrap().permissions().mode() & 0o077,
+            0
+        );
+    }
 
     #[test]
     fn a_folder_is_removed_even_if_files_are_still_written() {

@@ -66,6 +66,18 @@ pub(crate) fn given(args: &CommonArgs) -> Result<Option<Account>, Failure> {
     }
 }
 
+/// The password of this user, as `--credentials` would read it from the file.
+///
+/// # Errors
+/// The file is unreadable, or has no account of this user.
+pub fn password_in_file(path: &Path, user: &str) -> Result<String, String> {
+    let account = from_file(Some(path.to_owned())).map_err(|failure| failure.to_string())?;
+    account
+        .filter(|account| account.access_key == user)
+        .map(|account| account.secret_key)
+        .ok_or_else(|| format!("{} has another user than {user}", path.display()))
+}
+
 fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let must_be_there = file.is_some();
     let Some(path) = file.or_else(|| {

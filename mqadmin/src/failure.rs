@@ -312,7 +312,9 @@ fn remedy(cause: Cause) -> Option<&'static str> {
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
-        Cause::AccessControlOff => "set aclEnable=true in the broker's file and start it again",
+        Cause::AccessControlOff => {
+            "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
+        }
         Cause::FixedKey => "such keys are changed in the file only, with a restart",
         Cause::UserDenied => {
             "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `user grant` or `user alter`"

@@ -26,6 +26,8 @@ mod dispatch;
 mod failure;
 mod help;
 mod idle_options;
+#[doc(hidden)]
+pub mod internal;
 mod operations;
 mod parse;
 mod period;

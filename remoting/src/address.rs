@@ -31,7 +31,7 @@ pub fn own_ip() -> IpAddr {
 }
 
 /// The local address that the kernel would use to reach `to`. Connecting a datagram socket sends no packet.
-fn leading_to(from: &str, to: &str) -> Option<IpAddr> {
+pub(crate) fn leading_to(from: &str, to: &str) -> Option<IpAddr> {
     let socket = UdpSocket::bind(from).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())

@@ -9,6 +9,7 @@ use crate::{Client, ClientConfig, Limits, ServerRequests, TlsError};
 pub use crate::catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
 pub use crate::in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
 pub use crate::listener::Listener;
+pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
 
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.

@@ -60,6 +60,7 @@ mod latencies;
 #[doc(hidden)]
 pub mod limits;
 mod listener;
+mod loopback_alias;
 mod reader;
 mod registry;
 #[doc(hidden)]

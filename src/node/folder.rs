@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use minimq_broker::internal::USERS_REVISION_FILE;
 use minimq_common::acl::internal::USERS_FILE;
+use minimq_common::internal::create_private_folder;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::files::{Readers, replace_file};
@@ -36,7 +37,7 @@ pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
 struct Record {
     set: String,
     slot: usize,
-    /// `minInSyncReplicas`. It only grows.
+    /// `minInSyncReplicas`. See [`super::copies`].
     copies: usize,
 }
 
@@ -84,7 +85,7 @@ impl Record {
         replace_file(&folder.join(FILE), &text, Readers::All).map_err(|error| error.to_string())
     }
 
-    /// Refuses a list by which the folder would be another node's, or keep fewer copies.
+    /// Refuses a list by which the folder would be another node's, or which has no majority of the earlier list.
     fn check(&self, folder: &Path, place: &Place) -> Result<(), String> {
         let folder = folder.display();
         if self.set != place.set {
@@ -97,15 +98,15 @@ impl Record {
         if self.slot != place.slot {
             return Err(format!(
                 "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end. \
-                 If this node has never been ready, remove the folder instead",
+                 If the list is unchanged, check which names DNS and /etc/hosts give this machine. If this node has never been ready, remove the folder instead",
                 self.slot + 1,
                 place.slot + 1
             ));
         }
-        if self.copies > place.majority() {
+        if self.copies > place.peers.len() {
             return Err(format!(
                 "{folder} belongs to a set that keeps {} copies of each message, and this --peers is too short for that: list all machines, even \
-                 those that are down. If the folder has no messages yet, remove it",
+                 those that are down. To shrink the set, see \"Shrink\" in docs/reference/nodes.md. If the folder has no messages yet, remove it",
                 self.copies
             ));
         }
@@ -161,7 +162,7 @@ impl NodeFolder {
             ));
         }
         for needed in [folder.users(), folder.tls()] {
-            std::fs::create_dir_all(&needed)
+            create_private_folder(&needed)
                 .map_err(|error| format!("cannot create {}: {error}", needed.display()))?;
         }
         if is_new {
@@ -221,8 +222,7 @@ impl NodeFolder {
         self.copies.get()
     }
 
-    pub(super) fn raise_copies(&self, copies: usize) -> Result<(), String> {
-        assert!(copies > self.copies(), "the number of copies only grows");
+    pub(super) fn set_copies(&self, copies: usize) -> Result<(), String> {
         Record {
             set: self.set.clone(),
             slot: self.slot,

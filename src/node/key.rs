@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
+use minimq_mqadmin::internal::password_in_file;
 use minimq_protocol::hex;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -47,6 +48,8 @@ pub(super) enum KeyError {
     Invalid { path: PathBuf, reason: String },
     #[error("the next step for {path} is `--rotate {next}`")]
     WrongStep { path: PathBuf, next: &'static str },
+    #[error("{0}. A new key takes its first password from that file: correct it, or move it away")]
+    AdminFile(String),
     #[error("cannot make a key: {0}")]
     Crypto(#[from] rcgen::Error),
 }
@@ -255,13 +258,30 @@ pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
 }
 
+/// The operator's file may have the only copy of a running cluster's password. With that password in a new key, the file fits both that
+/// cluster and a new one.
+fn first_password(admin_file: &Path) -> Result<String, KeyError> {
+    if !admin_file.exists() {
+        return Ok(random_hex::<16>()?);
+    }
+    let password = password_in_file(admin_file, ADMIN).map_err(KeyError::AdminFile)?;
+    if password != password.trim() {
+        return Err(KeyError::AdminFile(format!(
+            "the password in {} begins or ends with a blank",
+            admin_file.display()
+        )));
+    }
+    Ok(password)
+}
+
 /// Makes a key, unless the file has one, and the two files beside it. Returns what to tell the user.
 pub(super) fn create(path: &Path) -> Result<String, KeyError> {
+    let (authorities, admin) = (authorities_file(path), admin_file(path));
     let (key, is_new) = match ClusterKey::read(path) {
         Ok(key) => (key, false),
         Err(KeyError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => {
             let key = ClusterKey {
-                admin_password: random_hex::<16>()?,
+                admin_password: first_password(&admin)?,
                 used: Generation::new()?,
                 rotation: Rotation::None,
             };
@@ -270,16 +290,17 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
         }
         Err(error) => return Err(error),
     };
-    let (authorities, admin) = (authorities_file(path), admin_file(path));
     replace_file(&authorities, &key.authorities(), Readers::All)?;
-    // The operator may have put a later password into the file of an existing key.
-    if is_new || !admin.exists() {
+    let password = if admin.exists() {
+        "stays as it is, with your password"
+    } else {
         let account = format!(
             "accessKey: {ADMIN}\nsecretKey: \"{}\"\n",
             key.admin_password
         );
         replace_file(&admin, &account, Readers::Owner)?;
-    }
+        "has the first password"
+    };
     let state = if is_new {
         "is the new key"
     } else {
@@ -289,7 +310,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     Ok(format!(
         "{path} {state}. Copy it to each machine of the cluster, and to no client.\n\
          {authorities} is the certificate of its CA. Give it to mqadmin and to applications.\n\
-         {admin} has the first password of the user {ADMIN}. Give it to mqadmin.\n\
+         {admin} {password} of the user {ADMIN}. Give it to mqadmin. A cluster that has users already keeps their passwords.\n\
          Then run this on each machine, with the names of yours:\n  minimq node --peers mq1,mq2,mq3 --key {path}"
     ))
 }

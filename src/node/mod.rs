@@ -9,11 +9,13 @@
 //! | `settings` | the keys of the roles |
 //! | `roles` | starts, restarts and stops the roles |
 //! | `setup` | the catalog, the first user and `--apply` |
+//! | `copies` | how many copies a set keeps while it grows or shrinks |
 //! | `progress`, `slow_start` | whether it is ready |
 //! | `greetings` | what is wrong between this node and the others |
 //! | `welcome` | what it prints when it is ready |
 
 mod certificate;
+mod copies;
 mod files;
 mod folder;
 mod greetings;

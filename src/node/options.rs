@@ -148,7 +148,7 @@ impl Options {
 }
 
 /// What to do instead of setting a key on which the node's other roles, or its peers, rely.
-fn remedy_for_derived(key: &str) -> Option<&'static str> {
+pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     Some(match key {
         "namesrvAddr" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {
             "It follows from --peers and --join"

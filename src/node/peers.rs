@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use minimq_common::ready;
 use minimq_namesrv::internal::MAX_PEERS;
 use minimq_remoting::address::reserve;
+use minimq_remoting::internal::{is_machine_name, look_up, own_ip_towards};
 
 use super::options::Options;
 use crate::Ports;
@@ -15,7 +16,6 @@ use crate::Ports;
 /// The ports of the other roles follow the name server's.
 pub(super) const HIGHEST_PORT: u16 = u16::MAX - 19;
 const USUAL_PORT: u16 = 9876;
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A list as it was typed. With blanks in it, the shell makes it several.
@@ -132,18 +132,6 @@ impl Peer {
             Ports::From(self.port)
         }
     }
-
-    /// Empty if the name is unknown at the moment.
-    async fn look_up(&self) -> Vec<IpAddr> {
-        let found =
-            tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(self.address())).await;
-        found
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|address| address.ip())
-            .collect()
-    }
 }
 
 /// The names of these nodes, for a sentence.
@@ -169,7 +157,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Waits while this machine could be one whose name is not known yet, as that of a new pod.
+    /// Waits while DNS may have yet to learn the address of this machine, as that of a new pod.
     pub(super) async fn find(options: &Options) -> Result<Self, String> {
         let peers = with_ports(&options.peers, options.port)?;
         let joined =
@@ -185,21 +173,18 @@ impl Place {
                 twice.name()
             ));
         }
-        let mut has_told = false;
+        let listed = Vec::from_iter(all.iter().map(|peer| peer.address()));
+        let mut announced = String::new();
         let (slot, addresses) = loop {
-            let addresses = join_all(all.iter().map(|peer| peer.look_up())).await;
-            if let Some(slot) = own_slot(options, &peers, &addresses)? {
-                break (slot, addresses);
-            }
-            if !std::mem::replace(&mut has_told, true) {
-                let unknown = peers
-                    .iter()
-                    .zip(&addresses)
-                    .filter(|(_, found)| found.is_empty());
-                ready::announce(format_args!(
-                    "waiting for an address of {}: no other name in --peers is this machine. Correct the list, or add the names to DNS or /etc/hosts",
-                    names(unknown.map(|(peer, _)| peer))
-                ));
+            let addresses = join_all(listed.iter().map(|address| look_up(address))).await;
+            match own_slot(options, &peers, &addresses) {
+                Ok(slot) => break (slot, addresses),
+                Err(NoSlot::Mistake(reason)) => return Err(reason),
+                Err(NoSlot::AwaitsDns(reason)) if reason == announced => {}
+                Err(NoSlot::AwaitsDns(reason)) => {
+                    ready::announce(&reason);
+                    announced = reason;
+                }
             }
             tokio::time::sleep(LOOKUP_INTERVAL).await;
         };
@@ -208,9 +193,12 @@ impl Place {
         let is_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
-        let is_named_loopback =
-            peers[slot].host == "localhost" || peers[slot].host.parse::<IpAddr>().is_ok();
-        let listen = match own {
+        let is_named_loopback = !is_machine_name(&peers[slot].host);
+        let outward = match own.is_loopback() && !is_named_loopback {
+            true => own_ip_towards(&listed).await,
+            false => own,
+        };
+        let listen = match outward {
             _ if is_on_loopback && is_named_loopback => own,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -279,43 +267,79 @@ fn own_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
     own.min_by_key(IpAddr::is_ipv6)
 }
 
-/// `None`: it may be one of the peers without an address.
-fn own_slot(
-    options: &Options,
-    peers: &[Peer],
-    addresses: &[Vec<IpAddr>],
-) -> Result<Option<usize>, String> {
-    let is_own = |slot: &usize| {
-        options.port.is_none_or(|port| port == peers[*slot].port)
-            && own_address(options, &addresses[*slot]).is_some()
+/// Why a node does not find itself in the list. Each has a message for the operator.
+enum NoSlot {
+    /// The address of a name may be missing or stale.
+    AwaitsDns(String),
+    Mistake(String),
+}
+
+fn own_slot(options: &Options, peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Result<usize, NoSlot> {
+    let all = Vec::from_iter(0..peers.len());
+    let candidates = || {
+        (0..peers.len()).filter(|slot| options.port.is_none_or(|port| port == peers[*slot].port))
     };
-    let own: Vec<usize> = (0..peers.len()).filter(is_own).collect();
-    match own[..] {
-        [slot] => Ok(Some(slot)),
-        [] if addresses[..peers.len()].iter().any(Vec::is_empty) => Ok(None),
-        [] => {
-            let listed = peers.iter().zip(addresses).map(|(peer, found)| {
-                format!(
+    let own = Vec::from_iter(
+        candidates().filter(|slot| own_address(options, &addresses[*slot]).is_some()),
+    );
+    let has_name = |slot: usize| is_machine_name(&peers[slot].host);
+    let is_on_loopback = |slot: usize| addresses[slot].iter().any(IpAddr::is_loopback);
+    let describe = |slots: &[usize]| {
+        let lines = slots
+            .iter()
+            .map(|&slot| match addresses[slot].iter().min() {
+                Some(ip) => format!(
                     "{} is {}",
-                    peer.name(),
-                    SocketAddr::new(found[0], peer.port)
-                )
+                    peers[slot].name(),
+                    SocketAddr::new(*ip, peers[slot].port)
+                ),
+                None => format!("{} has no address", peers[slot].name()),
             });
-            let limits = if options.host.is_some() || options.port.is_some() {
-                " with this --host and --port"
-            } else {
-                ""
-            };
-            Err(format!(
-                "--peers does not name this machine{limits}: {}. Add it to the list of all nodes",
-                Vec::from_iter(listed).join(", ")
+        Vec::from_iter(lines).join(", ")
+    };
+    let limits = if options.host.is_some() || options.port.is_some() {
+        " with this --host and --port"
+    } else {
+        ""
+    };
+    Err(match own[..] {
+        [slot] => return Ok(slot),
+        [] if let Some(host) = options.host
+            && let Some(slot) =
+                candidates().find(|slot| has_name(*slot) && is_on_loopback(*slot)) =>
+        {
+            NoSlot::Mistake(format!(
+                "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the address {host} in \
+                 /etc/hosts, or leave out --host",
+                describe(&[slot])
             ))
         }
-        _ => Err(format!(
-            "{} are all on this machine: say which one this node is, with --host ADDRESS or --port PORT",
-            names(own.iter().map(|slot| &peers[*slot]))
+        [] if candidates().any(has_name) => NoSlot::AwaitsDns(format!(
+            "waiting for an address of this machine{limits} among the names in --peers: {}. DNS may be behind. If this lasts, correct the \
+             list, DNS or /etc/hosts",
+            describe(&all)
         )),
-    }
+        [] => NoSlot::Mistake(format!(
+            "--peers does not name this machine{limits}: {}. Add it to the list of all nodes",
+            describe(&all)
+        )),
+        // No two nodes have one address and port, so this machine has got the address that a peer has had.
+        [a, b]
+            if (has_name(a) || has_name(b))
+                && peers[a].port == peers[b].port
+                && addresses[a] == addresses[b] =>
+        {
+            NoSlot::AwaitsDns(format!(
+                "waiting until only one name in --peers is this machine: {}. DNS may be behind. If this lasts, correct the list, DNS or /etc/hosts",
+                describe(&own)
+            ))
+        }
+        _ => NoSlot::Mistake(format!(
+            "{} are all on this machine ({}): say which one this node is, with --host ADDRESS or --port PORT, or correct /etc/hosts",
+            names(own.iter().map(|slot| &peers[*slot])),
+            describe(&own)
+        )),
+    })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use minimq_mqadmin::Console;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
+use super::copies::Copies;
 use super::roles::Roles;
 use super::settings::Settings;
 use super::setup::Setup;
@@ -25,6 +26,7 @@ pub(super) struct Progress<'s> {
     settings: &'s Settings<'s>,
     begun: Instant,
     setup: Setup<'s>,
+    copies: Copies<'s>,
     has_been_ready: bool,
     wait: Option<Wait>,
     console: Option<Console>,
@@ -42,6 +44,7 @@ impl<'s> Progress<'s> {
             settings,
             begun,
             setup: Setup::new(settings),
+            copies: Copies::new(settings),
             has_been_ready: false,
             wait: None,
             console: None,
@@ -64,15 +67,9 @@ impl<'s> Progress<'s> {
     }
 
     async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) {
-        let (settings, member) = (self.settings, membership(broker));
+        let member = membership(broker);
         let mut of_membership = self.why_no_member(roles, &member);
-        if settings.folder.copies() < settings.place.majority()
-            && member.in_sync >= settings.place.majority()
-        {
-            let raised = settings.folder.raise_copies(settings.place.majority());
-            of_membership.add(Impact::NotReady, ProblemKind::Disk, raised.err());
-            roles.apply_copies();
-        }
+        of_membership.extend(self.copies.adjust(roles, &member).await.err());
         let mut problems = of_membership.clone();
         if problems.is_ready() {
             problems.add(

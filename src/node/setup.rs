@@ -162,13 +162,21 @@ impl<'s> Setup<'s> {
         admin.username = ADMIN.to_owned();
         admin.password = Some(key.admin_password.clone());
         admin.user_type = Some("Super".to_owned());
-        let builder = Client::builder()
-            .name_servers(settings.place.name_server_list())
-            .tls(settings.client_tls());
-        let client = builder.credentials(key.used.credentials()).build().await?;
-        client
+        connect(settings)
+            .await?
             .admin()
             .create_user(&settings.own_broker().to_string(), &admin)
             .await
     }
+}
+
+/// A client of the cluster that signs as this node.
+pub(super) async fn connect(settings: &Settings<'_>) -> minimq_client::Result<Client> {
+    let mut builder = Client::builder()
+        .name_servers(settings.place.name_server_list())
+        .tls(settings.client_tls());
+    if let Some(account) = settings.account() {
+        builder = builder.credentials(account);
+    }
+    builder.build().await
 }

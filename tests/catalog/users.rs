@@ -407,6 +407,37 @@ fn an_edited_password_is_proposed_and_other_edits_are_undone() {
 }
 
 #[test]
+fn an_older_file_revives_no_user_and_is_replaced() {
+    let mut cluster = Setup::sets("a").slaves(1).users().start();
+    populate(&cluster);
+    let older = users_file(&cluster, "a");
+    succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, LEAVER));
+    let mut edited: serde_json::Value = serde_json::from_str(&older).unwrap();
+    edited["catalog"]["id"] = json!("another");
+    let of_other_catalog = edited.to_string();
+    edited.as_object_mut().unwrap().remove("catalog");
+    for file in [&older, &of_other_catalog, &edited.to_string()] {
+        for broker in ["a", "a1"] {
+            write_users_file(&cluster, broker, file);
+        }
+        WAIT.until("both files are replaced", || {
+            ["a", "a1"].iter().all(|broker| {
+                assert!(!admits(&cluster, broker, LEAVER), "{broker}");
+                !users_file(&cluster, broker).contains(LEAVER.name)
+            })
+        });
+    }
+
+    cluster.stop("n0");
+    write_users_file(&cluster, "a", &older);
+    WAIT.until("health names the file", || {
+        assert!(!admits(&cluster, "a", LEAVER));
+        reports(&cluster, "a", "is older than the users in force")
+    });
+    assert!(admits(&cluster, "a", APP));
+}
+
+#[test]
 fn a_master_that_cannot_write_revokes_a_user() {
     let mut cluster = Setup::sets("ab").users().start();
     populate(&cluster);

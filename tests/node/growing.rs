@@ -65,16 +65,20 @@ fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
     machines.start_all(&[0], "--key cluster.key");
     machines.ok("topic create T --queues 1");
     assert_says(&machines.ok("sendMessage -t T -p alone"), &["SEND_OK"]);
-    assert_says(
-        &machines.ok("cluster health"),
-        &["it takes messages, but they are on one disk only"],
-    );
+    for line in ["cluster health", "configCheck"] {
+        let report = machines.ok(line);
+        assert!(!report.contains("slave"), "{report}");
+    }
     machines.node(0).stop();
 
     machines
         .spawn(0, &[0, 1, 2], "--key cluster.key")
         .line(READY);
     assert_says(&machines.ok("sendMessage -t T -p growing"), &["SEND_OK"]);
+    assert_says(
+        &machines.run("cluster health").out,
+        &["it takes messages, but they are on one disk only"],
+    );
     machines.spawn(1, &[0, 1, 2], "--key cluster.key");
     machines.spawn(2, &[0, 1, 2], "--key cluster.key");
     for machine in 1..3 {
@@ -177,4 +181,31 @@ fn three_more_machines_join_as_a_second_set_and_take_the_users_of_the_first() {
         &machines.refusal(4, &[3, 4, 5], "--key cluster.key"),
         &[&format!("belongs to the broker set {second}")],
     );
+}
+
+#[test]
+fn a_lone_node_waits_for_no_lease_when_it_restarts() {
+    let mut machines = Machines::new(1);
+    let mut command = machines.command(0, &[0], "--key cluster.key");
+    command.env("MINIMQ_TEST_LEASE_MS", "3600000");
+    machines.running.insert(0, Program::spawn(command));
+    machines.node(0).line(READY);
+    for end in [Program::stop, Program::kill] {
+        end(machines.node(0));
+        machines.start_again(0);
+    }
+}
+
+#[test]
+fn a_laptop_s_advice_about_users_names_the_node() {
+    let machines = Machines::new(1);
+    let _laptop = start_laptop(&machines);
+    for line in [
+        "user create alice -p secret-of-alice",
+        "user list",
+        "user grant alice Pub Topic:T",
+        "quota set user alice send.rate=10",
+    ] {
+        assert_says(&machines.run_bare(line).err, &["`minimq node`"]);
+    }
 }

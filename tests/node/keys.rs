@@ -74,3 +74,24 @@ fn the_administrator_changes_its_own_password_without_a_warning() {
     let run = Machines::one().run("user alter admin -p the-second-password");
     assert_eq!((run.status, run.err.as_str()), (0, ""));
 }
+
+#[test]
+fn a_new_key_leaves_the_administrator_s_file_alone_and_takes_its_password() {
+    let mut machines = Machines::new(1);
+    let (key, admin) = (
+        machines.path("cluster.key"),
+        machines.path("cluster.admin.yml"),
+    );
+    std::fs::remove_file(&key).unwrap();
+    std::fs::write(&admin, "accessKey: other\nsecretKey: secret\n").unwrap();
+    let refused = finish(&mut machines.minimq("node key cluster.key"));
+    assert_says(&refused.err, &["cluster.admin.yml", "move it away"]);
+    assert!(!key.exists());
+
+    let account = "\u{feff}accessKey: admin\r\nsecretKey: 'a later: pässword'\r\n";
+    std::fs::write(&admin, account).unwrap();
+    machines.key("cluster.key");
+    assert_eq!(std::fs::read_to_string(&admin).unwrap(), account);
+    machines.start_all(&[0], "--key cluster.key");
+    machines.ok("user list");
+}

@@ -4,9 +4,12 @@ mod full_disk;
 mod growing;
 mod keys;
 mod mistakes;
+mod names;
+mod private_folders;
 mod released;
 mod replacing;
 mod serving;
+mod shrinking;
 mod sickness;
 mod upgrade;
 

@@ -1,6 +1,6 @@
 //! Names and addresses of this broker.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use minimq_common::names;
 
@@ -19,6 +19,8 @@ pub struct Identity {
     pub address: String,
     /// The address stored in messages.
     pub store_host: SocketAddr,
+    /// What the host of `address` stands for on this machine.
+    pub(crate) resolved_ip: IpAddr,
     /// Address that slaves copy the log from.
     pub ha_address: String,
 }

@@ -24,7 +24,7 @@ impl Catalog {
         match &self.replication.users {
             Some(users) if CatalogUsers::last_change(catalog).is_some() => users.take_from(catalog),
             None if catalog.of_kind(Kind::User).next().is_some() => Err(
-                "the cluster has users, which this broker ignores: set authenticationEnabled=true and authorizationEnabled=true".to_owned(),
+                "the cluster has users, which this broker ignores: give `minimq node` its --key, or set authenticationEnabled=true and authorizationEnabled=true".to_owned(),
             ),
             _ => Ok(()),
         }

@@ -39,6 +39,8 @@ pub(crate) struct Role {
     pub(crate) is_quick: bool,
     /// It is about to stop, and must not be elected.
     pub(super) is_stopping: AtomicBool,
+    /// Its set is meant to have no other member.
+    is_lone_node: AtomicBool,
     /// Held while actions are carried out.
     changing: tokio::sync::Mutex<()>,
     /// Held while a command promotes this broker.
@@ -109,6 +111,7 @@ impl Role {
             machine: Mutex::new(machine),
             is_quick: files.fails_over_quickly(keys),
             is_stopping: AtomicBool::new(false),
+            is_lone_node: AtomicBool::new(false),
             files,
             changing: tokio::sync::Mutex::default(),
             promoting: tokio::sync::Mutex::default(),
@@ -182,6 +185,18 @@ impl Role {
     /// See [`Machine::grant_lease`].
     pub(super) fn grant_lease(&self, lease: Duration) {
         self.machine.lock().grant_lease(boot_time() + lease);
+    }
+
+    /// A start counts as the grant of a lease, but a lone node has had no master that could rely on one.
+    pub(crate) fn declare_lone_node(&self) {
+        self.is_lone_node.store(true, Ordering::Relaxed);
+        if !self.is_known() {
+            self.release();
+        }
+    }
+
+    pub(crate) fn is_lone_node(&self) -> bool {
+        self.is_lone_node.load(Ordering::Relaxed)
     }
 
     /// See [`Machine::release`].

@@ -312,6 +312,7 @@ impl Host {
                 id: self.id as i64,
                 address: format!("broker:{node}"),
                 store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
+                resolved_ip: [127, 0, 0, 1].into(),
                 ha_address: format!("log:{node}"),
             },
             clock: self.clock.clone(),

@@ -16,6 +16,8 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::name::{TIMER_TOPIC, TOOLS_CONSUMER_GROUP};
 use minimq_protocol::subscription::TagExpression;
+use minimq_remoting::address::reserve;
+use minimq_remoting::internal::is_loopback_alias;
 use tokio::net::lookup_host;
 
 use super::{Admin, Expression, PullRequest};
@@ -283,11 +285,12 @@ impl Admin {
 }
 
 async fn has_member_at(set: &BrokerData, wanted: SocketAddr) -> bool {
+    let is_on_this_machine = reserve(SocketAddr::new(wanted.ip(), 0)).is_ok();
     for member in set.broker_addrs.values() {
-        if lookup_host(member)
-            .await
-            .is_ok_and(|mut found| found.any(|addr| addr == wanted))
-        {
+        let has_same_host = is_on_this_machine && is_loopback_alias(member).await;
+        if lookup_host(member).await.is_ok_and(|mut found| {
+            found.any(|addr| addr == wanted || has_same_host && addr.port() == wanted.port())
+        }) {
             return true;
         }
     }

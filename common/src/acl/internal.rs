@@ -11,5 +11,7 @@ pub use super::right::{Actions, Plain, Right, Target};
 pub use super::rights::Rights;
 pub use super::servers::SERVER_ACCOUNTS_FILE;
 pub use super::settings::{Exemptions, UserSettings};
-pub use super::user_file::{USERS_FILE, reload_changed_users, replace_users, why_unstored};
+pub use super::user_file::{
+    USERS_FILE, declare_only_writer, reload_changed_users, replace_users, why_unstored,
+};
 pub use super::users::{USER_REMARK, UserError, Users};

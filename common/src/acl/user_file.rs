@@ -38,6 +38,8 @@ pub(super) struct UserFile {
     /// Why the present content of the file is not in force.
     pub(super) fault: Option<String>,
     unstored: Option<Unstored>,
+    /// See [`declare_only_writer`].
+    is_only_writer: bool,
 }
 
 /// The users in force have withdrawals that the file lacks.
@@ -65,6 +67,7 @@ impl UserFile {
             users: Arc::new(users),
             fault: None,
             unstored: None,
+            is_only_writer: false,
         })
     }
 
@@ -93,6 +96,7 @@ impl UserFile {
         }
         self.stamp = Stamp::of(&self.path).ok();
         match read(&self.path) {
+            Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
                 // A generated file may lack these names.
                 users.migrated.extend(self.users.migrated.iter().cloned());
@@ -117,6 +121,40 @@ impl UserFile {
                 Poll::Kept
             }
         }
+    }
+
+    /// Whether `read` is older than the catalog's users that are in force. Such a file counts only if it was edited to withdraw rights.
+    fn is_rolled_back_by(&self, read: &Users) -> bool {
+        let Some(own) = self.users.catalog_version() else {
+            return false;
+        };
+        // For a server that only reads the file, its broker may have undone an edit, or have gone over to a rebuilt catalog.
+        let is_older = match read.catalog_version() {
+            _ if !self.is_only_writer && self.users.are_edited() => false,
+            Some(version) if version.id == own.id => version.revision < own.revision,
+            Some(_) => self.is_only_writer,
+            None => true,
+        };
+        let is_handwritten = || read.origin.is_none() || read.are_edited();
+        let only_withdraws =
+            || read.grant_no_more_than(&self.users) && read.have_passwords_of(&self.users);
+        is_older && !read.has_same_users(&self.users) && !(is_handwritten() && only_withdraws())
+    }
+
+    fn refuse_rollback(&mut self) -> Poll {
+        let fault = format!(
+            "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it again when it \
+             reaches the catalog or its master",
+            self.path.display()
+        );
+        if self.fault.as_ref() == Some(&fault) {
+            return Poll::Kept;
+        }
+        tracing::warn!("access control: {fault}");
+        self.fault = Some(fault);
+        // Masters and slaves repair their file when the users in force are another instance than the one that they have stored.
+        self.users = Arc::new(Users::clone(&self.users));
+        Poll::Reloaded
     }
 
     /// Stores a change that is within the limits.
@@ -207,6 +245,13 @@ impl UserFile {
 /// Why withdrawals that are in force would not survive a restart. It does not wait for the disk.
 pub fn why_unstored(control: &AccessControl) -> Option<String> {
     control.unstored.lock().clone()
+}
+
+/// No other server writes this one's file of users, so only an operator can have changed it.
+pub fn declare_only_writer(control: &AccessControl) {
+    if let Some(file) = &mut control.stored.lock().user_file {
+        file.is_only_writer = true;
+    }
 }
 
 /// Reads the file now if it has changed, for a server that shares it with the one that writes it. Otherwise this costs one `stat`.

@@ -39,8 +39,8 @@ impl UserError {
     pub fn switched_off() -> Self {
         Self::new(
             response::SYSTEM_ERROR,
-            "this broker has no users: start it with authenticationEnabled=true, authorizationEnabled=true, and \
-             initAuthenticationUser or migrateAuthFromV1Enabled=true",
+            "this broker has no users: run `minimq node` with --key, which has them (docs/operate/deploy.md). With separate roles, start \
+             the broker with authenticationEnabled=true, authorizationEnabled=true, and initAuthenticationUser or migrateAuthFromV1Enabled=true",
         )
     }
 

@@ -16,6 +16,14 @@ impl Users {
         })
     }
 
+    /// Whether each of these users has the same password in `other`.
+    pub(super) fn have_passwords_of(&self, other: &Self) -> bool {
+        self.by_name.iter().all(|(name, user)| {
+            let known = other.by_name.get(name);
+            known.is_some_and(|known| known.password == user.password)
+        })
+    }
+
     /// Repeats what has happened to the users of `before`, and keeps all other differences.
     pub(super) fn reapply(&mut self, before: &Self, after: &Self) {
         for (name, old) in &before.by_name {

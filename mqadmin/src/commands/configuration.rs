@@ -156,16 +156,27 @@ const ALIKE: &[(&str, &str)] = &[
     ),
 ];
 
+/// An elected master without `brokerRole` shows `SYNC_MASTER`, but confirms sends alone.
+const NEEDS_NO_SLAVE: &str = "needsNoSlave";
+
 /// A difference or a problem.
 struct Finding {
     what: String,
     why: &'static str,
 }
 
+/// A broker's keys, and its flag [`NEEDS_NO_SLAVE`].
+async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap<String, String>> {
+    let mut settings = config(cx, addr).await?;
+    let mut stats = cx.admin.broker_runtime(addr).await.unwrap_or_default();
+    settings.extend(stats.remove_entry(NEEDS_NO_SLAVE));
+    Ok(settings)
+}
+
 async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let places = cx.members(args.cluster.as_deref()).await?;
     let (settings, missing) = cx
-        .each_place(&places, |place| config(cx, &place.addr))
+        .each_place(&places, |place| settings_of(cx, &place.addr))
         .await;
     if settings.is_empty() {
         return Err(Failure::NotFound(format!(
@@ -238,6 +249,7 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
             })
         };
         if is("brokerRole", "SYNC_MASTER")
+            && !is(NEEDS_NO_SLAVE, "true")
             && !settings
                 .iter()
                 .any(|(other, _)| other.broker == place.broker && other.id != 0)

@@ -49,6 +49,11 @@ impl Copy<'_> {
         self.info.as_ref()?.trouble.as_deref()
     }
 
+    fn reports(&self, flag: &str) -> bool {
+        let stats = self.broker.figures.as_ref();
+        stats.is_ok_and(|stats| stats.contains_key(flag))
+    }
+
     /// Bytes copied in the last second.
     fn speed(&self) -> i64 {
         let info = self.info.as_ref();
@@ -74,6 +79,7 @@ impl Copy<'_> {
                 .as_ref()
                 .map_or(slaves, |info| info.ha_connection_info.len());
             return match copied {
+                0 if self.reports("isLoneNode") => badge("good", "OK"),
                 0 => badge("warn", "no slave"),
                 _ => {
                     html! { (badge("good", "OK")) " " (count(copied as i64, "slave")) " connected" }
@@ -130,6 +136,12 @@ fn meaning(set: &[Copy<'_>]) -> &'static str {
     match (master.role.as_deref(), in_sync) {
         (Some("SYNC_MASTER"), Some(slaves)) if slaves + 1 < master.least_in_sync => {
             "Fewer brokers are in sync than minInSyncReplicas requires, so the master refuses messages."
+        }
+        (_, Some(0)) if master.reports("isLoneNode") => {
+            "A lone node keeps its messages on one disk. For copies, add machines to --peers."
+        }
+        (Some("SYNC_MASTER"), Some(0)) if master.reports("needsNoSlave") => {
+            "No slave is in sync, so new messages are on one disk only."
         }
         (Some("SYNC_MASTER"), Some(0)) => {
             "No slave is in sync. Sends are answered with SLAVE_NOT_AVAILABLE, and new messages are on one disk only."

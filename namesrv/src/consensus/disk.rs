@@ -49,7 +49,7 @@ pub(super) struct RealFolder {
 impl RealFolder {
     /// Makes the folder if it is missing. `WouldBlock`: another process uses it.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        fs::create_dir_all(path)?;
+        minimq_common::internal::create_private_folder(path)?;
         let handle = File::open(path)?;
         match handle.try_lock() {
             Ok(()) => {}

@@ -9,6 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::ProxyReport;
 use minimq_protocol::code::{request, response};
 use minimq_remoting::Client;
+use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
 use tokio::time::sleep;
 
 use crate::transport::port::Port;
@@ -20,6 +21,7 @@ pub(crate) async fn run(
     name_servers: Vec<String>,
     address: SocketAddr,
 ) {
+    let address = reported_address(address, &name_servers).await;
     let report_to_all = || {
         let request =
             Command::request(request::REPORT_PROXY).with_body(report(&port, address).to_wire());
@@ -49,6 +51,15 @@ pub(crate) async fn run(
     }
     report_to_all().await;
     client.close_all();
+}
+
+/// Each name server completes an unspecified address by the sender's. One that is reached over loopback would list a second proxy.
+async fn reported_address(mut address: SocketAddr, name_servers: &[String]) -> SocketAddr {
+    let aliases = name_servers.iter().map(|server| is_loopback_alias(server));
+    if address.ip().is_unspecified() && join_all(aliases).await.contains(&true) {
+        address.set_ip(own_ip_towards(name_servers).await);
+    }
+    address
 }
 
 fn report(port: &Port, address: SocketAddr) -> ProxyReport {

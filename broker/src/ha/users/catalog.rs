@@ -33,7 +33,12 @@ impl SetUsers {
         let CatalogUsers { mut users, trouble } = CatalogUsers::of(catalog);
         users.take_edited_passwords(&own, catalog);
         let has_edits = users.are_edited();
-        if has_news || !own.has_same_users(&users) || own.are_edited() != has_edits {
+        let is_file_refused = self.control.trouble().is_some();
+        if has_news
+            || is_file_refused
+            || !own.has_same_users(&users)
+            || own.are_edited() != has_edits
+        {
             if self.has_more_than(&own, &users, catalog)
                 && let Err(error) = self.files.keep_aside(&users)
             {

@@ -1,6 +1,8 @@
 //! Keeps a slave from sharing `users.json` with another broker, whose changes it would take for edits and undo.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
+
+use minimq_common::internal::create_private_folder;
 
 use crate::base::StartError;
 use crate::config::{BrokerConfig, users_folder};
@@ -24,7 +26,7 @@ impl UsersFolderLock {
                 .create(true)
                 .open(folder.join(LOCK_FILE))
         };
-        let Ok(file) = fs::create_dir_all(&folder).and_then(open) else {
+        let Ok(file) = create_private_folder(&folder).and_then(open) else {
             return Ok(None);
         };
         let locked = if keys.is_slave() {

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::{Users, why_unstored};
+use minimq_common::acl::internal::{Users, declare_only_writer, why_unstored};
 use tokio::sync::watch;
 
 use crate::base::{Mutex, rank};
@@ -85,6 +85,14 @@ impl SetUsers {
         keys: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
+        // Masters with configured roles may share a file: see `folder_lock`.
+        if keys.is_slave()
+            || keys
+                .users_file()
+                .starts_with(keys.store_config().store_path_root_dir)
+        {
+            declare_only_writer(&control);
+        }
         let files = Files {
             users: keys.users_file(),
             revision: keys.users_revision_file(),

@@ -73,6 +73,9 @@ impl Table {
             && broker.config.get().store.min_in_sync_replicas == 1
         {
             self.put("needsNoSlave", true);
+            if broker.role.is_lone_node() {
+                self.put("isLoneNode", true);
+            }
         }
         for window in broker.sends.dedup.figures() {
             if window.is_loaded && window.held_s < window.wanted_s {

@@ -139,13 +139,13 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
                     "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE",
                     "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE",
                 ));
-            } else if slaves == 0 && needs_no_slave {
+            } else if slaves == 0 && needs_no_slave && !told.figures.contains_key("isLoneNode") {
                 found.push(finding(
                     Severity::Warning,
                     "no slave",
                     who,
                     "no slave copies it: it takes messages, but they are on one disk only",
-                    "add machines to --peers, or start another broker with the same brokerName",
+                    "start the other nodes of --peers, or another broker with the same brokerName",
                 ));
             }
             continue;

@@ -1,0 +1,93 @@
+//! Brings the number of copies to a majority of `--peers` after that list has changed.
+//!
+//! The number rises when enough members are in sync. It falls when an administrator has removed the members that the list leaves out,
+//! because a shorter list alone may be a mistake.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use minimq_broker::internal::Membership;
+use minimq_client::Client;
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+
+use super::roles::Roles;
+use super::settings::Settings;
+
+/// The node's readiness is not updated meanwhile.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Copies<'s> {
+    settings: &'s Settings<'s>,
+    /// Exists only while the set shrinks.
+    client: Option<Client>,
+}
+
+impl<'s> Copies<'s> {
+    pub(super) fn new(settings: &'s Settings<'s>) -> Self {
+        Self {
+            settings,
+            client: None,
+        }
+    }
+
+    /// Changes the number if that is due. An error needs an operator. May be cancelled.
+    pub(super) async fn adjust(
+        &mut self,
+        roles: &Roles<'_>,
+        member: &Membership,
+    ) -> Result<(), Problem> {
+        let (folder, majority) = (&self.settings.folder, self.settings.place.majority());
+        match folder.copies().cmp(&majority) {
+            Ordering::Less if member.in_sync >= majority => {}
+            Ordering::Greater if member.has_role => self.check_removals().await?,
+            _ => return Ok(()),
+        }
+        self.client = None;
+        folder
+            .set_copies(majority)
+            .map_err(|why| Problem::new(Impact::NotReady, ProblemKind::Disk, why))?;
+        roles.apply_copies();
+        Ok(())
+    }
+
+    async fn check_removals(&mut self) -> Result<(), Problem> {
+        let (set, copies) = (&self.settings.place.set, self.settings.folder.copies());
+        let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;
+        let listed = self.settings.place.peers.len() as i64;
+        let cause = match members.ok().flatten() {
+            Some(ids) => match ids.into_iter().filter(|id| *id >= listed).min() {
+                None => return Ok(()),
+                Some(id) => format!(
+                    "--peers leaves out its member {id}. To shrink the set, stop that node and run \
+                     `mqadmin cleanBrokerMetadata --brokerName {set} -b {id}`. Otherwise list all machines"
+                ),
+            },
+            None => "no name server of this node's list leads. To shrink the set, stop the nodes that --peers leaves out. \
+                     Otherwise list all machines".to_owned(),
+        };
+        let reason = format!("{set} still needs {copies} copies of each message, because {cause}");
+        Err(Problem::new(
+            Impact::Warning,
+            ProblemKind::Replication,
+            reason,
+        ))
+    }
+
+    /// The set's `brokerId`s. Only the leading name server answers, so they are never outdated.
+    async fn member_ids(&mut self) -> Option<Vec<i64>> {
+        let place = &self.settings.place;
+        if self.client.is_none() {
+            self.client = super::setup::connect(self.settings).await.ok();
+        }
+        let admin = &self.client.as_ref()?.admin();
+        let names = std::slice::from_ref(&place.set);
+        let calls = place.name_servers().iter().map(|server| {
+            Box::pin(async move { admin.in_sync_sets(&server.address(), names).await })
+        });
+        let (sets, _) = select_ok(calls).await.ok()?;
+        let set = sets.replicas_info_table.get(&place.set)?;
+        let members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
+        Some(members.map(|member| member.broker_id).collect())
+    }
+}
