@@ -31,6 +31,7 @@ const MODULES: &[&str] = &[
     "arguments",
     "parse",
     "commands",
+    "internal",
     "console",
     "no_console",
     "compat",
