@@ -1,5 +1,6 @@
 //! A cluster that runs in this process, on its own threads.
 
+mod broker_keys;
 mod catalog;
 mod control;
 pub(crate) mod name_servers;
@@ -11,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use minimq_common::config::{Config, ConfigError, Section, Sources};
+use minimq_common::config::{ConfigError, Sources};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data::{Data, DataError, DataFolder, LOG_FILE_SIZE};
@@ -19,6 +20,7 @@ use crate::filter_servers;
 use control::Order;
 use security::{Security, Settings};
 
+pub(crate) use catalog::CatalogMode;
 pub use control::{Role, RoleError};
 pub(crate) use roles::{DRAIN, broker_name};
 
@@ -137,9 +139,11 @@ pub struct ClusterBuilder {
     name_servers: usize,
     filter_servers: usize,
     has_proxy: bool,
-    wants_catalog: bool,
-    config_file: Option<PathBuf>,
-    settings: Settings,
+    catalog: CatalogMode,
+    /// The user's broker keys.
+    sources: Sources,
+    /// The broker keys that apply to every role. The start fills this in.
+    shared_settings: Settings,
     /// The start derives this from the keys of the brokers and from the data folder.
     name_server_setup: name_servers::Setup,
 }
@@ -195,8 +199,12 @@ impl ClusterBuilder {
     ///
     /// With access control the brokers need an account of their own, and the name servers check access too.
     #[must_use]
-    pub fn catalog(mut self) -> Self {
-        self.wants_catalog = true;
+    pub fn catalog(self) -> Self {
+        self.catalog_mode(CatalogMode::Required)
+    }
+
+    pub(crate) fn catalog_mode(mut self, mode: CatalogMode) -> Self {
+        self.catalog = mode;
         self
     }
 
@@ -223,14 +231,20 @@ impl ClusterBuilder {
     /// Reads broker keys from this file.
     #[must_use]
     pub fn config_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.config_file = Some(path.into());
+        self.sources = self.sources.with_file(Some(path.into()));
+        self
+    }
+
+    /// Reads the `MINIMQ_` variables. An embedded cluster does not, because the environment is its application's.
+    pub(crate) fn with_environment(mut self) -> Self {
+        self.sources = self.sources.with_environment();
         self
     }
 
     /// Sets a broker key.
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
-        self.settings.push((key.to_owned(), value.to_owned()));
+        self.sources.set_key(key, value);
         self
     }
 
@@ -239,13 +253,17 @@ impl ClusterBuilder {
     /// # Errors
     /// If a setting is invalid, the data folder cannot be used, or a role does not start.
     pub async fn start(mut self) -> Result<Cluster, ClusterError> {
-        let mut security = self.security()?;
+        let first_broker = self.first_broker_config()?;
+        let mut security = Security::of(&first_broker);
         let folder = DataFolder::open(&self.data)?;
         self.prepare_catalog(folder.path(), &mut security)?;
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
-        self.settings.extend(security.tls);
+        self.shared_settings = security::given_keys(&first_broker, |key| {
+            key.starts_with("metrics") && key != "metricsPromExporterPort"
+        });
+        self.shared_settings.extend(security.tls);
         self.name_server_setup.settings = self
             .settings_with(&security.of_name_servers)
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -268,36 +286,16 @@ impl ClusterBuilder {
         Ok(cluster)
     }
 
-    /// The user can override the settings in `given`, but not those in `fixed`.
-    fn load<T: Section>(
-        &self,
-        given: &[(&str, String)],
-        fixed: &[(&str, String)],
-    ) -> Result<Config<T>, ClusterError> {
-        let mut sources = Sources::default().with_file(self.config_file.clone());
-        for (key, value) in given {
-            sources.set_key(key, value);
-        }
-        for (key, value) in &self.settings {
-            sources.set_key(key, value);
-        }
-        for (key, value) in fixed {
-            sources.set_key(key, value);
-        }
-        Ok(Config::load(&sources)?)
-    }
-
     pub(crate) fn security(&self) -> Result<Security, ClusterError> {
-        Ok(Security::of(&self.load(&[], &[])?))
+        Ok(Security::of(&self.first_broker_config()?))
     }
 
     /// The settings that apply to every role, and then a role's own.
     fn settings_with<'s>(&'s self, own: &'s Settings) -> impl Iterator<Item = (&'s str, &'s str)> {
-        let for_all = self.settings.iter().filter(|(key, _)| {
-            key.starts_with("tls.")
-                || key.starts_with("metrics") && key != "metricsPromExporterPort"
-        });
-        for_all.chain(own).map(|(key, value)| (&**key, &**value))
+        self.shared_settings
+            .iter()
+            .chain(own)
+            .map(|(key, value)| (&**key, &**value))
     }
 
     fn segment_size(&self) -> u64 {
@@ -375,9 +373,9 @@ impl Cluster {
             name_servers: 1,
             filter_servers: filter_servers::USUAL.into(),
             has_proxy: cfg!(feature = "proxy"),
-            wants_catalog: false,
-            config_file: None,
-            settings: Vec::new(),
+            catalog: CatalogMode::IfPresent,
+            sources: Sources::default(),
+            shared_settings: Vec::new(),
             name_server_setup: name_servers::Setup::default(),
         }
     }

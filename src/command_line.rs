@@ -13,6 +13,8 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
 
+use crate::cluster::CatalogMode;
+use crate::cluster::security::Security;
 use crate::node::{self, NodeCommand};
 use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, probe, proxy};
 
@@ -70,10 +72,13 @@ struct Options {
     /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
     name_servers: u8,
-    /// Define topics, groups, users, quotas and filters once for all brokers, as after `mqadmin cluster init`. The data folder keeps its
-    /// catalog at later starts, and no longer works with 0.1.3.
+    /// Give an existing data folder a catalog, as a new one has: topics, groups, users, quotas and filters are then defined once for all
+    /// brokers. The folder keeps its catalog at later starts, and no longer works with 0.1.3.
     #[arg(long)]
     catalog: bool,
+    /// Give a new data folder no catalog: each broker keeps its own settings, as in RocketMQ.
+    #[arg(long, conflicts_with = "catalog")]
+    no_catalog: bool,
     /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a free one if
     /// that is in use; it serves this machine only.
     #[arg(long)]
@@ -187,7 +192,7 @@ pub fn proxy() -> ExitCode {
     minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
 }
 
-/// The single servers read their keys from the environment, and this program does not. It must not seem to be closed.
+/// A node takes no security keys from the environment. With `--insecure` it must not seem to be closed.
 pub(crate) fn refuse_security_variables(set: &[String]) -> Result<(), String> {
     for (key, closed) in [
         ("aclEnable", "true"),
@@ -211,7 +216,6 @@ pub(crate) fn refuse_security_variables(set: &[String]) -> Result<(), String> {
 }
 
 fn builder(options: &Options) -> Result<ClusterBuilder, String> {
-    refuse_security_variables(&options.set)?;
     let ports = match options.port {
         Some(0) => Ports::Free,
         Some(port) => Ports::From(port),
@@ -231,6 +235,7 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         Data::Folder(options.data.clone())
     };
     let mut builder = Cluster::builder()
+        .with_environment()
         .data(data)
         .host(options.host)
         .ports(ports)
@@ -238,9 +243,13 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         .replicas(usize::from(options.replicas))
         .name_servers(usize::from(options.name_servers))
         .filter_servers(usize::from(options.filter_servers));
-    if options.catalog {
-        builder = builder.catalog();
-    }
+    builder = builder.catalog_mode(if options.catalog {
+        CatalogMode::Required
+    } else if options.no_catalog {
+        CatalogMode::Forbidden
+    } else {
+        CatalogMode::InNewFolder
+    });
     if options.no_proxy {
         builder = builder.without_proxy();
     }
@@ -295,13 +304,16 @@ fn show(what: Option<Demo>) -> Result<bool, String> {
 fn start(options: &Options) -> Result<(), String> {
     let begin = Instant::now();
     let builder = builder(options)?;
-    let security = builder.security().map_err(|error| error.to_string())?;
+    let config = builder
+        .first_broker_config()
+        .map_err(|error| error.to_string())?;
+    let security = Security::of(&config);
     let tls = security.tls;
     let is_enforced = tls
         .iter()
         .any(|(key, value)| key == "tls.server.mode" && value == "enforcing");
-    let log = log_config("warn")?;
-    let _logging = logging::init(&log, "minimq").map_err(|error| error.to_string())?;
+    let _logging =
+        logging::init(&config.get().logging, "minimq").map_err(|error| error.to_string())?;
     if let Err(error) = limits::raise_open_files() {
         tracing::warn!(%error, "the limit of open files could not be raised");
     }

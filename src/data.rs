@@ -121,6 +121,13 @@ fn claim(path: &Path, allowed: &[&str]) -> Result<(), DataError> {
     std::fs::write(&mark, "1\n").map_err(|source| io(&mark, source))
 }
 
+/// Whether no server has put anything into a data folder yet.
+pub(crate) fn is_unused(path: &Path) -> Result<bool, DataError> {
+    let entries = std::fs::read_dir(path).map_err(|source| io(path, source))?;
+    let mut names = entries.flatten().map(|entry| entry.file_name());
+    Ok(names.all(|name| name == MARK || name == LOST_AND_FOUND))
+}
+
 fn io(path: &Path, source: std::io::Error) -> DataError {
     DataError::Io {
         path: path.to_owned(),

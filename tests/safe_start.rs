@@ -248,16 +248,16 @@ fn no_server_ignores_a_security_setting() {
 }
 
 #[test]
-fn the_cluster_in_one_process_refuses_a_security_variable() {
+fn the_cluster_in_one_process_refuses_a_misspelt_security_variable() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
-    command.env("MINIMQ_ACLENABLE", "true").args([
+    command.env("MINIMQ_ACL_ENABLE", "true").args([
         "--memory",
         "--host",
         "127.0.0.1",
         "--port",
         "0",
     ]);
-    assert!(run(command).unwrap_err().contains("--set aclEnable=true"));
+    assert!(run(command).unwrap_err().contains("aclEnable=true"));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
 use crate::base::{Identity, PeerTurns, Peers, SHORT_LEASE, Timings, account_of};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, KeyOverlay};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::{BrokerConfig, WhenAlone};
 use crate::consume::Locking;
@@ -89,13 +89,19 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         client,
         archive_place,
     } = parts;
-    let keys = config.to_arc();
     let config = Arc::new(config);
+    let settings_changed = Arc::new(Notify::new());
+    let key_overlay = KeyOverlay::open(
+        config.clone(),
+        store.clone(),
+        journal.tables().catalog.clone(),
+        settings_changed.clone(),
+    );
+    let keys = config.to_arc();
     let identity = Arc::new(identity);
     let account = account_of(&keys);
     let stopping = CancellationToken::new();
     let start_again = CancellationToken::new();
-    let settings_changed = Arc::new(Notify::new());
     let tasks = TaskTracker::new();
     let stats = Arc::new(Stats::new(
         &keys.broker.broker_cluster_name,
@@ -252,6 +258,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         uses [config, identity, clock, store, log, metadata, positions, pulls, filters, quotas,
             replication, peers, access, stopping],
         starts_empty [turn, view, rounds],
+        keys: key_overlay,
         name_servers,
     });
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::archive_restore::restore_archive;
 use crate::base::Environment;
-use crate::config::{BrokerConfig, help};
+use crate::config::{BrokerConfig, BrokerSources, Program, StoreAccess, help};
 use crate::ha::Role;
 use crate::local_brokers::LocalBrokers;
 use crate::opening::repair_journal;
@@ -131,20 +131,20 @@ fn apply_proxy_options(arguments: &mut Arguments, proxy: Option<StartProxy>) -> 
     Ok(())
 }
 
-fn load(options: &program::Options) -> Result<Config<BrokerConfig>, String> {
-    let mut sources = options.sources()?;
+fn load(options: &program::Options, access: StoreAccess) -> Result<Config<BrokerConfig>, String> {
+    let mut user = options.sources()?;
     if let Some(addresses) = &options.namesrv_addr {
-        sources.set_key("namesrvAddr", addresses);
+        user.set_key("namesrvAddr", addresses);
     }
-    let config: Config<BrokerConfig> = Config::load(&sources).map_err(|error| error.to_string())?;
-    let keys = config.to_arc();
-    keys.check()?;
-    config.store_in(options.config_file.clone().unwrap_or_else(|| {
-        keys.store
-            .store_path_root_dir
-            .join("config")
-            .join("broker.properties")
-    }));
+    let sources = BrokerSources {
+        program: Program::Broker,
+        presets: Vec::new(),
+        user,
+        fixed: Vec::new(),
+        objection: &|_, _| None,
+    };
+    let config = sources.load(access).map_err(|error| error.to_string())?;
+    config.get().check()?;
     Ok(config)
 }
 
@@ -154,7 +154,7 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         return Ok(());
     }
     let begin = Instant::now();
-    let config = load(&arguments.options)?;
+    let config = load(&arguments.options, StoreAccess::Read)?;
     if arguments.options.print || arguments.options.print_important {
         // The store stays untouched, so a role that it remembers does not count.
         let keys = config.to_arc();
@@ -196,6 +196,13 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     if arguments.restore_archive {
         return restore(config);
     }
+    // Without a file, changed keys go into the store. A store of DLedger has to stay untouched.
+    let config = match arguments.options.config_file.is_none()
+        && start_check::refuse_dledger(&config.get()).is_ok()
+    {
+        true => load(&arguments.options, StoreAccess::Write)?,
+        false => config,
+    };
     // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -217,7 +224,7 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         };
         let mut port = serve(config, begin, 0, &local, (&shutdown, &figures)).await?;
         while !shutdown.is_requested() {
-            let config = load(&arguments.options)?;
+            let config = load(&arguments.options, StoreAccess::Read)?;
             port = serve(config, Instant::now(), port, &local, (&shutdown, &figures)).await?;
         }
         Ok(())
@@ -330,7 +337,7 @@ mod tests {
         let file = file.display().to_string();
         let mut words = vec!["-c", &file];
         words.extend(more);
-        load(&arguments(&words).options)
+        load(&arguments(&words).options, StoreAccess::None)
     }
 
     #[test]

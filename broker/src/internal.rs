@@ -16,7 +16,10 @@ use crate::services::Broker;
 use crate::start::Running;
 
 pub use crate::archive_restore::restore_archive;
-pub use crate::config::{USERS_REVISION_FILE, own_account, users_folder};
+pub use crate::config::{
+    BrokerSources, Program, StoreAccess, USERS_REVISION_FILE, cluster_key, own_account,
+    users_folder,
+};
 pub use crate::local_brokers::LocalBrokers;
 pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;

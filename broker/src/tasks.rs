@@ -97,6 +97,8 @@ async fn keep_journal(broker: Arc<Broker>) {
         .await
         .is_some()
     {
+        // A slave gets the cluster's keys with the journal. They say what retention may delete.
+        broker.catalog.keys.refresh();
         hold.advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
         broker.waiting.advance_retention();

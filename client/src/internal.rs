@@ -3,4 +3,5 @@
 pub use minimq_remoting::internal::{CatalogClient, Draft};
 
 pub use crate::admin::catalog::catalog_client;
+pub use crate::admin::config::{key_origins, set_cluster_key};
 pub use crate::admin::deployed::until_compiled;

@@ -320,7 +320,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
             "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `user grant` or `user alter`"
         }
         Cause::UnknownKey => {
-            "`mqadmin broker describe BROKER` and `mqadmin getNamesrvConfig` show the keys"
+            "`mqadmin broker describe BROKER --all` and `mqadmin getNamesrvConfig` show the keys"
         }
         Cause::WrongQueue | Cause::Missing(Item::Queue) => {
             "`mqadmin topic describe TOPIC` shows the queues"

@@ -4,17 +4,32 @@ use std::path::Path;
 use std::time::Duration;
 
 use minimq_broker::broker::Running;
-use minimq_broker::internal::until_caught_up;
+use minimq_broker::internal::{StoreAccess, membership, until_caught_up};
 use minimq_common::config::Invalid;
+use minimq_protocol::internal::catalog::sets::Standing;
 
+use super::broker_keys::BrokerPlan;
 use super::security::Security;
 use super::{ClusterBuilder, ClusterError, name_servers};
-use crate::data::DataError;
+use crate::data::{self, DataError};
 
 /// With this file in the data folder, the name servers always start so that they can keep a catalog.
 const MARK: &str = "has-catalog";
 /// Longer than the default of `catalogWaitMillis`, which may also be endless.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CatalogMode {
+    /// The start creates no catalog.
+    IfPresent,
+    /// A new data folder gets a catalog. If that is impossible, the start warns and goes on.
+    InNewFolder,
+    /// The start fails without a catalog.
+    Required,
+    /// The start fails if the data folder has a catalog.
+    Forbidden,
+}
 
 fn failure(reason: impl Into<String>) -> ClusterError {
     ClusterError::NameServer(Invalid::new("catalog", reason).into())
@@ -44,7 +59,16 @@ impl ClusterBuilder {
         security: &mut Security,
     ) -> Result<(), ClusterError> {
         let path = folder.join(MARK);
-        if !self.wants_catalog && !path.exists() {
+        let has_catalog = path.exists();
+        if has_catalog && self.catalog == CatalogMode::Forbidden {
+            return Err(failure(format!(
+                "{} has a catalog, and keeps it: leave out --no-catalog, or choose a new folder with --data",
+                folder.display()
+            )));
+        }
+        let is_required = has_catalog || self.catalog == CatalogMode::Required;
+        let is_default = self.catalog == CatalogMode::InNewFolder && data::is_unused(folder)?;
+        if !is_required && !is_default {
             return Ok(());
         }
         let members = name_servers::raft_members(folder);
@@ -54,28 +78,58 @@ impl ClusterBuilder {
                 folder.display()
             )));
         }
-        let first_store = folder
-            .join(super::roles::broker_name(0))
-            .display()
-            .to_string();
-        let first_broker = self.load(&[("storePathRootDir", first_store)], &[])?;
-        self.name_server_setup.users = security
-            .close_name_servers(&first_broker.get())
-            .map_err(failure)?;
+        let first_broker = self.broker_config(&BrokerPlan::first(folder), StoreAccess::Read)?;
+        self.name_server_setup.users = match security.close_name_servers(&first_broker.get()) {
+            Ok(users) => users,
+            Err(reason) if is_required => return Err(failure(reason)),
+            Err(reason) => {
+                tracing::warn!(
+                    "this cluster gets no catalog, because {reason}. Then add --catalog"
+                );
+                return Ok(());
+            }
+        };
         self.name_server_setup.keeps_catalog = true;
         let marked =
             std::fs::write(&path, "").and_then(|()| std::fs::File::open(folder)?.sync_all());
         marked.map_err(|source| DataError::Io { path, source }.into())
     }
 
-    /// Does what `mqadmin cluster init` does. That leaves an existing catalog as it is.
-    pub(super) async fn init_catalog(&self, name_servers: &str) -> Result<(), ClusterError> {
+    /// Makes the masters members of a catalog, as far as the [`CatalogMode`] asks for that.
+    pub(super) async fn set_up_catalog(
+        &self,
+        name_servers: &str,
+        masters: &[&Running],
+    ) -> Result<(), ClusterError> {
+        let is_wanted =
+            self.name_server_setup.keeps_catalog && self.catalog != CatalogMode::IfPresent;
+        let standings = Vec::from_iter(masters.iter().map(|master| membership(master).standing));
+        if !is_wanted || standings == vec![Standing::Member; self.brokers] {
+            return Ok(());
+        }
         let Security { tls, account, .. } = self.security()?;
-        let warnings = minimq_mqadmin::init_catalog(name_servers, tls, account).await.map_err(|reason| {
-            failure(format!("{reason}\nTo give `mqadmin cluster init` options, start without --catalog and run it yourself"))
-        })?;
-        for warning in warnings {
-            tracing::warn!("{warning}");
+        // The only set was restored. No other set depends on the catalog, so the settings of the backup win.
+        let is_restored = self.catalog == CatalogMode::InNewFolder
+            && self.brokers == 1
+            && standings == [Standing::Outside];
+        let outcome = if is_restored {
+            let set = masters[0].broker.config.get().broker.broker_name.clone();
+            minimq_mqadmin::internal::join_catalog(name_servers, tls, account, &set).await
+        } else {
+            minimq_mqadmin::init_catalog(name_servers, tls, account).await
+        };
+        match outcome {
+            Ok(warnings) => warnings
+                .iter()
+                .for_each(|warning| tracing::warn!("{warning}")),
+            Err(reason) if self.catalog == CatalogMode::Required => {
+                return Err(failure(format!(
+                    "{reason}\nTo give `mqadmin cluster init` options, start without --catalog and run it yourself"
+                )));
+            }
+            Err(reason) => tracing::warn!(
+                "the catalog is not set up, and the next start tries again; see `mqadmin cluster status`: {reason}"
+            ),
         }
         Ok(())
     }

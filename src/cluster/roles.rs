@@ -5,16 +5,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
-use minimq_broker::internal::LocalBrokers;
+use minimq_broker::internal::{LocalBrokers, StoreAccess};
 use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::Config;
-use minimq_remoting::address::own_ip;
 
+use super::broker_keys::BrokerPlan;
 use super::catalog::wait_for_catch_up;
 use super::security::{self, Settings};
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
-use crate::data::ARCHIVE_FOLDER;
 use crate::{filter_servers, proxy};
 
 /// How long a stopping cluster waits for requests in flight.
@@ -182,16 +180,12 @@ impl ClusterBuilder {
         let place = (self.host, self.ports);
         let name_servers =
             name_servers::start(self.name_servers, place, folder, &self.name_server_setup)?;
-        let told = match self.host.is_unspecified() {
-            true => own_ip(),
-            false => self.host,
-        };
         let slot = |running: minimq_namesrv::Running| {
             let addresses = (running.local_addr(), running.metrics_addr());
             Slot::new(running, addresses)
         };
         let mut roles = Roles {
-            host: told,
+            host: self.advertised_host(),
             inside: super::inside(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
             elects: self.elects_masters(),
@@ -214,11 +208,9 @@ impl ClusterBuilder {
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
         roles.note_masters();
         wait_for_catch_up(roles.running_brokers()).await;
-        if self.wants_catalog
-            && let Err(error) = self
-                .init_catalog(&roles.name_servers_at(roles.inside))
-                .await
-        {
+        let masters = Vec::from_iter(roles.running_brokers().filter(|one| is_master(one)));
+        let name_servers = roles.name_servers_at(roles.inside);
+        if let Err(error) = self.set_up_catalog(&name_servers, &masters).await {
             let _ = roles.stop().await;
             return Err(error);
         }
@@ -243,8 +235,12 @@ impl ClusterBuilder {
         roles: &Roles,
         port: Option<u16>,
     ) -> Result<proxy::Running, String> {
+        let plan = BrokerPlan {
+            name_servers: roles.name_servers_at(roles.inside),
+            ..BrokerPlan::first(folder)
+        };
         let config = self
-            .broker_config(folder, 0, roles, 0)
+            .broker_config(&plan, StoreAccess::Read)
             .map_err(|error| error.to_string())?;
         let mut keys = BrokerConfig::clone(&config.get());
         keys.grpc.port = port.unwrap_or(keys.grpc.port);
@@ -284,7 +280,19 @@ impl ClusterBuilder {
         roles: &Roles,
         (port, metrics): (u16, u16),
     ) -> Result<Running, ClusterError> {
-        let config = self.broker_config(folder, index, roles, metrics)?;
+        let plan = BrokerPlan {
+            folder,
+            index,
+            name_servers: roles.name_servers_at(roles.inside),
+            metrics_port: metrics,
+        };
+        let config = self.broker_config(&plan, StoreAccess::Write)?;
+        for warning in config.warnings() {
+            let is_logged = |other: &Running| other.broker.config.warnings().contains(warning);
+            if !roles.running_brokers().any(is_logged) {
+                tracing::warn!("{warning}");
+            }
+        }
         let started = Broker::start_at(config, port, |_| {}).await;
         let running = started.map_err(|source| self.does_not_start(index, source))?;
         roles.local_brokers.add(&running);
@@ -315,59 +323,6 @@ impl ClusterBuilder {
     ) -> ClusterError {
         let name = broker_name(index % self.brokers);
         ClusterError::Broker { name, source }
-    }
-
-    fn broker_config(
-        &self,
-        folder: &Path,
-        index: usize,
-        roles: &Roles,
-        metrics: u16,
-    ) -> Result<Config<BrokerConfig>, ClusterError> {
-        let (name, slave) = (broker_name(index % self.brokers), index / self.brokers);
-        let (root, fixed) = match slave {
-            0 => (folder.join(&name), Vec::new()),
-            id => (
-                folder.join(format!("{name}-slave-{id}")),
-                match self.elects_masters() {
-                    true => vec![("brokerId", id.to_string())],
-                    false => vec![
-                        ("brokerRole", "SLAVE".to_owned()),
-                        ("brokerId", id.to_string()),
-                    ],
-                },
-            ),
-        };
-        let role = if self.replicas > 1 {
-            "SYNC_MASTER"
-        } else {
-            "ASYNC_MASTER"
-        };
-        let given = [
-            ("brokerName", name),
-            ("namesrvAddr", roles.name_servers_at(roles.inside)),
-            ("bindAddress", self.host.to_string()),
-            ("brokerIP1", roles.host.to_string()),
-            ("listenPort", self.ports.broker(index).to_string()),
-            ("grpcServerPort", self.ports.proxy().to_string()),
-            ("storePathRootDir", root.display().to_string()),
-            (
-                "archiveLocation",
-                folder.join(ARCHIVE_FOLDER).display().to_string(),
-            ),
-            ("mappedFileSizeCommitLog", self.segment_size().to_string()),
-            ("traceTopicEnable", "true".to_owned()),
-            ("metricsPromExporterPort", metrics.to_string()),
-            // A development machine's disk may be nearly full. So the cluster ignores the percentage in use, and only
-            // requires a minimum of free space at its start.
-            ("diskSpaceWarningLevelRatio", "100".to_owned()),
-            ("diskSpaceCleanForciblyRatio", "100".to_owned()),
-            ("brokerRole", role.to_owned()),
-            ("enableControllerMode", self.elects_masters().to_string()),
-        ];
-        let config = self.load(&given, &fixed)?;
-        config.store_in(root.join("config").join("broker.properties"));
-        Ok(config)
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) type Settings = Vec<(String, String)>;
 /// What follows from the brokers' keys.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security {
-    /// The `tls.` keys that the file or a setting gives a value. All roles have to agree on them.
+    /// The `tls.` keys that the user gives a value. All roles have to agree on them.
     pub(crate) tls: Settings,
     pub(crate) has_access_control: bool,
     /// The account with which the brokers sign.
@@ -25,20 +25,14 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    pub(super) fn of(config: &Config<BrokerConfig>) -> Self {
+    pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         let keys = config.get();
         let mut security = Self {
+            tls: given_keys(config, |key| key.starts_with("tls.")),
             has_access_control: keys.broker.acl_enable || keys.users.authentication_enabled,
             account: own_account(&keys).map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
-        keys.show(&mut |key, value| {
-            if key.name.starts_with("tls.") && config.origin(key.name) != Origin::Default {
-                security
-                    .tls
-                    .push(setting(key.name, value.unwrap_or_default()));
-            }
-        });
         // With any other account, the brokers could not register at closed name servers.
         if keys.broker.acl_enable && signs_as_admin(&keys) {
             security.of_name_servers = accounts(&keys);
@@ -71,6 +65,20 @@ impl Security {
              aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
         )
     }
+}
+
+/// Those of the selected keys that the user gives a value.
+pub(super) fn given_keys(
+    config: &Config<BrokerConfig>,
+    is_selected: impl Fn(&str) -> bool,
+) -> Settings {
+    let mut given = Settings::new();
+    config.get().show(&mut |key, value| {
+        if is_selected(key.name) && config.origin(key.name) != Origin::Default {
+            given.push(setting(key.name, value.unwrap_or_default()));
+        }
+    });
+    given
 }
 
 /// How a name server checks the users of a broker in its process.

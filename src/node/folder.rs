@@ -194,11 +194,6 @@ impl NodeFolder {
         self.store().join("config")
     }
 
-    /// Where the broker stores the keys that are changed while it runs.
-    pub(super) fn changed_keys(&self) -> PathBuf {
-        self.store().join("config/broker.properties")
-    }
-
     fn tls(&self) -> PathBuf {
         self.path.join("tls")
     }

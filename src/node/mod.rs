@@ -31,7 +31,6 @@ mod welcome;
 
 use std::time::Instant;
 
-use minimq_common::config::Origin;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 
@@ -94,11 +93,8 @@ async fn serve(options: &Options) -> Result<(), String> {
     };
 
     let config = settings.broker()?;
-    let mut log = config.get().logging.clone();
-    if config.origin("logLevel") == Origin::Default {
-        log.level = crate::command_line::log_config("warn")?.level;
-    }
-    let _logging = logging::init(&log, "minimq").map_err(|error| error.to_string())?;
+    let _logging =
+        logging::init(&config.get().logging, "minimq").map_err(|error| error.to_string())?;
     program::warn_and_raise_limits(&config);
 
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;

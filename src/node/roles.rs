@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{LocalBrokers, declare_lone_node, start_in_node};
-use minimq_common::config::Config;
+use minimq_common::config::{Config, Origin};
 use minimq_namesrv::internal::Ending;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use tokio::sync::watch;
 
 use super::options::Options;
 use super::peers::Place;
-use super::settings::Settings;
+use super::settings::{MIN_IN_SYNC, Settings};
 use crate::cluster::DRAIN;
 use crate::{filter_servers, proxy};
 
@@ -149,12 +149,12 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    /// Makes the broker wait for as many copies as the folder says.
+    /// Makes the broker wait for as many copies as the folder says, unless the operator has chosen a number.
     pub(super) fn apply_copies(&self) {
         if let Some(running) = self
             .broker
             .as_ref()
-            .filter(|_| !self.settings.has_chosen_copies())
+            .filter(|running| running.broker.config.origin(MIN_IN_SYNC) == Origin::Default)
         {
             let copies = self.settings.folder.copies();
             running

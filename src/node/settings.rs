@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use minimq_broker::BrokerConfig;
+use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
 use minimq_client::{ClientTls, Credentials};
 use minimq_common::config::{Config, Section, Sources};
-use minimq_common::properties_file::PropertiesFile;
 use minimq_namesrv::internal::InNode;
 use minimq_protocol::internal::health::ProblemList;
 use minimq_remoting::address::own_ip;
@@ -13,14 +13,14 @@ use tokio::sync::watch;
 
 use super::folder::NodeFolder;
 use super::key::ClusterKey;
-use super::options::Options;
+use super::options::{Options, remedy_for_derived};
 use super::peers::{Peer, Place};
 use crate::cluster::inside;
 use crate::cluster::name_servers::{self, Group, Setup};
 use crate::cluster::security::{self, Settings as Pairs, setting};
 use crate::data::LOG_FILE_SIZE;
 
-const MIN_IN_SYNC: &str = "minInSyncReplicas";
+pub(super) const MIN_IN_SYNC: &str = "minInSyncReplicas";
 
 pub(super) struct Settings<'o> {
     pub(super) options: &'o Options,
@@ -80,7 +80,7 @@ impl Settings<'_> {
         })
     }
 
-    /// What `--set` may override.
+    /// What the operator may override.
     fn broker_defaults(&self) -> Pairs {
         let (place, ports) = (&self.place, self.place.own().ports());
         let machines = [own_ip()]
@@ -102,6 +102,7 @@ impl Settings<'_> {
             setting("cleanFileForciblyEnable", false),
             setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
             setting("traceTopicEnable", true),
+            setting("logLevel", "warn"),
             setting("trustedProxies", proxies.join(",")),
             setting("metricsExporterType", "PROM"),
             setting("metricsPromExporterPort", ports.metrics(Some(0))),
@@ -115,34 +116,6 @@ impl Settings<'_> {
                 .map(|archive| setting("archiveLocation", archive.display())),
         );
         defaults
-    }
-
-    /// What `mqadmin updateBrokerConfig` has stored, and then `--set`.
-    fn chosen_keys(&self) -> Result<Pairs, String> {
-        let path = self.folder.changed_keys();
-        let unreadable =
-            |error: &dyn std::fmt::Display| format!("cannot read {}: {error}", path.display());
-        let stored = match std::fs::read(&path) {
-            Ok(bytes) => PropertiesFile::parse(&bytes).map_err(|error| unreadable(&error))?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => PropertiesFile::default(),
-            Err(error) => return Err(unreadable(&error)),
-        };
-        let stored = stored
-            .entries()
-            .map(|entry| setting(entry.key, entry.value));
-        Ok(stored
-            .chain(
-                self.options
-                    .settings()
-                    .map(|(key, value)| setting(key, value)),
-            )
-            .collect())
-    }
-
-    /// Whether the operator has chosen a number of copies, which the node then leaves alone.
-    pub(super) fn has_chosen_copies(&self) -> bool {
-        self.chosen_keys()
-            .is_ok_and(|keys| keys.iter().any(|(key, _)| key == MIN_IN_SYNC))
     }
 
     fn derived_broker_keys(&self) -> Pairs {
@@ -171,20 +144,21 @@ impl Settings<'_> {
         if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
             return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or --insecure".to_owned());
         }
-        let mut sources = Sources::default();
-        for (key, value) in [
-            self.broker_defaults(),
-            self.chosen_keys()?,
-            self.derived_broker_keys(),
-        ]
-        .iter()
-        .flatten()
-        {
-            sources.set_key(key, value);
+        let mut user = Sources::default().with_environment();
+        for (key, value) in self.options.settings() {
+            user.set_key(key, value);
         }
-        let config = Config::<BrokerConfig>::load(&sources).map_err(|error| error.to_string())?;
+        let sources = BrokerSources {
+            program: Program::Node,
+            presets: self.broker_defaults(),
+            user,
+            fixed: self.derived_broker_keys(),
+            objection: &|key, _| objection_to_variable(key),
+        };
+        let config = sources
+            .load(StoreAccess::Write)
+            .map_err(|error| error.to_string())?;
         config.get().check()?;
-        config.store_in(self.folder.changed_keys());
         Ok(config)
     }
 
@@ -258,5 +232,16 @@ impl Settings<'_> {
                 (Some(certificate.clone()), self.options.proxy_key.clone());
         }
         keys
+    }
+}
+
+fn objection_to_variable(key: &str) -> Option<&'static str> {
+    match key {
+        // The node chooses its folder and checks its ports by these keys, and gives them to its certificate and its other roles.
+        "brokerName" | "brokerIP1" | "grpcServerPort" | "tls.server.mode" => {
+            Some("it has no effect, because a node takes this key only from --set")
+        }
+        _ => remedy_for_derived(key)
+            .map(|_| "it has no effect, because a node derives this key from its options"),
     }
 }

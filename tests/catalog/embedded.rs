@@ -92,6 +92,117 @@ fn the_program_is_ready_with_a_catalog_that_has_the_applied_file() {
     program.stop();
 }
 
+/// Plain `minimq`, with its data below `folder`.
+struct Laptop {
+    program: Program,
+    name_server: String,
+    broker: String,
+}
+
+impl Laptop {
+    fn command(folder: &Path, options: &[&str]) -> Process {
+        let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
+        command.args("--port 0 --filter-servers 0 --no-proxy --no-console --data".split(' '));
+        command.arg(folder.join("data")).args(options);
+        command
+    }
+
+    fn start(folder: &Path, options: &[&str]) -> Self {
+        let mut program = Program::spawn(Self::command(folder, options));
+        let mut address = |label| program.line(label).rsplit(' ').next().unwrap().to_owned();
+        Self {
+            name_server: address("  name server "),
+            broker: address("  brokers "),
+            program,
+        }
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> String {
+        let run = finish(
+            tool()
+                .args(line.split(' '))
+                .env("NAMESRV_ADDR", &self.name_server),
+        );
+        assert_eq!(run.status, 0, "{line}: {run:?}");
+        run.out
+    }
+}
+
+#[test]
+fn a_new_folder_of_the_program_has_a_catalog_and_keeps_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut laptop = Laptop::start(folder.path(), &[]);
+    let id = followed(&laptop.broker);
+    laptop.ok("topic create Orders");
+    laptop.ok("topic resize Orders --queues 12 --yes");
+    assert!(laptop.ok("cluster status").contains(&id));
+    laptop.program.stop();
+    assert!(
+        !laptop.program.log().contains("catalog"),
+        "{}",
+        laptop.program.log()
+    );
+
+    let refused = finish(&mut Laptop::command(folder.path(), &["--no-catalog"]));
+    assert!(
+        refused.status == 1 && refused.err.contains("leave out --no-catalog"),
+        "{refused:?}"
+    );
+    assert_eq!(followed(&Laptop::start(folder.path(), &[]).broker), id);
+}
+
+#[test]
+fn a_folder_without_a_catalog_gets_none_by_default() {
+    let folder = tempfile::tempdir().unwrap();
+    for options in [&["--no-catalog"][..], &[]] {
+        let mut laptop = Laptop::start(folder.path(), options);
+        assert!(laptop.ok("cluster status").contains("has no catalog"));
+        laptop.program.stop();
+    }
+}
+
+#[test]
+fn the_program_says_why_users_without_an_account_for_brokers_get_no_catalog() {
+    let folder = tempfile::tempdir().unwrap();
+    let first_user = json!({ "username": OPERATOR.name, "password": OPERATOR.secret });
+    let first_user = format!("--set=initAuthenticationUser={first_user}");
+    let options = [
+        "--set=authenticationEnabled=true",
+        "--set=authorizationEnabled=true",
+        &first_user,
+    ];
+    let mut laptop = Laptop::start(folder.path(), &options);
+    laptop.program.stop();
+    let log = laptop.program.log();
+    assert!(
+        log.contains("gets no catalog") && log.contains("innerClientAuthenticationCredentials"),
+        "{log}"
+    );
+}
+
+#[test]
+fn the_program_serves_a_restored_store_without_a_further_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backup, store) = (
+        folder.path().join("backup"),
+        folder.path().join("data/broker-a"),
+    );
+    let mut laptop = Laptop::start(folder.path(), &[]);
+    laptop.ok("topic create Orders");
+    laptop.ok("topic produce Orders kept");
+    laptop.ok(&format!("backup {}", backup.display()));
+    laptop.ok("topic delete Orders --yes");
+    laptop.program.stop();
+    std::fs::remove_dir_all(&store).unwrap();
+    laptop.ok(&format!("restore {} {}", backup.display(), store.display()));
+
+    let laptop = Laptop::start(folder.path(), &[]);
+    followed(&laptop.broker);
+    assert!(laptop.ok("topic consume Orders").contains("kept"));
+    laptop.ok("topic produce Orders later");
+}
+
 #[test]
 fn an_existing_folder_gets_a_catalog_and_keeps_it_without_the_option() {
     let folder = tempfile::tempdir().unwrap();

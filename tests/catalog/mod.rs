@@ -1,5 +1,6 @@
 //! Several broker sets that keep their settings in the name servers' catalog.
 
+mod broker_keys;
 mod commands;
 mod embedded;
 mod filters;

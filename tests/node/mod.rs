@@ -9,6 +9,7 @@ mod private_folders;
 mod released;
 mod replacing;
 mod serving;
+mod settings;
 mod shrinking;
 mod sickness;
 mod upgrade;

@@ -11,7 +11,7 @@ use crate::base::Refusal;
 use crate::metadata::Shortening;
 use crate::state::{Change, CopyEdit};
 
-use super::kinds::{JOURNALLED, is_journalled};
+use super::kinds::{JOURNALLED, is_journalled, is_stored_when_applied};
 use super::{Catalog, Work};
 
 /// After so many entries, acknowledgements and offsets get the journal again.
@@ -24,6 +24,8 @@ pub(super) struct Batch<'a> {
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
     pub(super) shortenings: Vec<Shortening>,
+    /// An operator has set `fileReservedTime`.
+    pub(super) sets_log_time: bool,
     changes: Vec<Change>,
     topics_version: DataVersion,
     groups_version: DataVersion,
@@ -119,8 +121,12 @@ impl Catalog {
                 .filter(|key| content.entries.contains_key(*key) == exists)
                 .cloned()
                 .collect();
-            // A mark has to delete right after it has looked for new messages.
-            let len = if kind == Kind::Mark { 1 } else { BATCH_LEN };
+            // A mark has to delete right after it has looked for new messages. A broker key is checked against those before it.
+            let len = if is_stored_when_applied(kind) {
+                1
+            } else {
+                BATCH_LEN
+            };
             for keys in keys.chunks(len) {
                 self.apply_batch(work, content, keys, news)?;
             }
@@ -143,6 +149,7 @@ impl Catalog {
             added_topics: 0,
             added_groups: 0,
             shortenings: Vec::new(),
+            sets_log_time: false,
             changes: Vec::new(),
             topics_version: self.metadata.topics.version(),
             groups_version: self.metadata.groups.version(),
@@ -169,6 +176,7 @@ impl Catalog {
             }
         }
         let written = writer.write(batch.changes);
+        self.keys.refresh();
         for topic in deleted
             .iter()
             .filter(|topic| !self.metadata.topics.contains(topic))
@@ -178,6 +186,10 @@ impl Catalog {
         written?;
         self.metadata
             .finish_shortenings(&mut writer, &batch.shortenings)?;
+        drop(writer);
+        if batch.sets_log_time {
+            self.log.note_requested_time();
+        }
         for (key, outcome) in outcomes {
             if outcome.is_ok() {
                 work.unapplied.remove(key);
@@ -191,7 +203,8 @@ impl Catalog {
     }
 
     /// A setting enters the copy before its effects, so that a rebuilt catalog has it even if it is pending. A mark or a removal
-    /// enters it after them, because the copy is all that says whether they are done.
+    /// enters it after them, because the copy is all that says whether they are done. So does a broker key, which slaves
+    /// obey as soon as the copy has it.
     fn add_to_batch(&self, key: &str, batch: &mut Batch<'_>) -> Result<(), Refusal> {
         let Some((kind, name)) = Kind::split(key) else {
             return Ok(());
@@ -203,7 +216,7 @@ impl Catalog {
                 |entry| CopyEdit::Store(entry.clone()),
             ))
         });
-        if entry.is_some() && kind != Kind::Mark {
+        if entry.is_some() && !is_stored_when_applied(kind) {
             batch.changes.extend(edit);
             return self.apply_entry(kind, name, entry, batch);
         }

@@ -106,6 +106,7 @@ impl Catalog {
 
     /// Returns the phase before.
     fn serve_with_copy(&self, term: u64) -> Phase {
+        self.keys.refresh();
         self.log.catch_up.advance(term, |phase| match phase {
             Phase::Waiting => Phase::Stale,
             other => other,
@@ -285,6 +286,7 @@ impl Catalog {
         timeout(MASTER_TIMEOUT, copied)
             .await
             .map_err(|_| Refusal::error("it has yet to copy the log of its master"))?;
+        self.keys.refresh();
         self.log.catch_up.advance(term, |_| Phase::Current);
         Ok(())
     }

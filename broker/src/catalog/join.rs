@@ -132,10 +132,13 @@ impl Catalog {
             .any(|topic| self.metadata.check_name(topic).is_ok())
     }
 
-    /// Makes the copy one of this catalog, without any effect yet. The marks up to a revision count as applied.
+    /// Makes the copy one of this catalog, without any effect on the tables yet. The marks up to a revision count as applied.
     pub(super) fn enter(&self, content: &Content, skips_marks_to: i64) -> Result<(), Refusal> {
         let is_stored = |entry: &&Entry| match Kind::split(&entry.key) {
             Some((Kind::Mark, _)) => entry.revision <= skips_marks_to,
+            Some((Kind::BrokerKey, key)) => entry
+                .decode()
+                .is_ok_and(|entry| self.check_broker_key(key, Some(&entry)).is_ok()),
             Some((kind, _)) => is_journalled(kind),
             None => false,
         };
@@ -149,6 +152,7 @@ impl Catalog {
                 .map(|entry| Change::Catalog(CopyEdit::Store((*entry).clone())));
             self.log.journal.writer()?.write(edits)?;
         }
+        self.keys.refresh();
         let complete = CopyEdit::Complete(content.version.clone());
         self.log
             .journal

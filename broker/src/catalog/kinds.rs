@@ -12,8 +12,9 @@ use super::Catalog;
 use super::apply::Batch;
 
 /// The kinds that the journal has, in the order in which they are applied: a topic is served only with its filters and groups.
-pub(super) const JOURNALLED: [Kind; 10] = [
+pub(super) const JOURNALLED: [Kind; 11] = [
     Kind::Set,
+    Kind::BrokerKey,
     Kind::Mark,
     Kind::DroppedMarks,
     Kind::UserDeletions,
@@ -29,6 +30,11 @@ pub(super) fn is_journalled(kind: Kind) -> bool {
     JOURNALLED.contains(&kind)
 }
 
+/// Whether the copy gets an entry only with its effects, and so lacks one that is pending.
+pub(super) fn is_stored_when_applied(kind: Kind) -> bool {
+    matches!(kind, Kind::Mark | Kind::BrokerKey)
+}
+
 impl Catalog {
     /// Adds the changes that make the tables agree with an entry, or with its removal. The caller holds the journal's writer.
     /// After an error those changes are still written, and the entry is pending.
@@ -41,6 +47,7 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         match kind {
             Kind::Set => self.apply_set(name, entry, batch),
+            Kind::BrokerKey => self.apply_broker_key(name, entry, batch),
             Kind::Mark => self.apply_mark(name, entry, batch),
             Kind::Topic => self.apply_topic(name, entry, batch),
             Kind::Group => self.apply_group(name, entry, batch),
@@ -59,6 +66,7 @@ impl Catalog {
         self.render_users(&mut own);
         self.render_quotas(&mut own);
         self.render_filters(&mut own);
+        self.render_broker_keys(&mut own);
         own
     }
 

@@ -12,15 +12,18 @@
 //! | `join` | a set hands in its settings, and becomes a member |
 //! | `report` | what operators are told |
 //! | `kinds` | leads from each kind of entry to its module |
-//! | `topics`, `topic_changes`, `marks`, `groups`, `users`, `quotas`, `filters` | the effects of these kinds, and their requests |
+//! | `topics`, `topic_changes`, `marks`, `groups`, `users`, `quotas`, `filters`, `broker_keys` | the effects of these kinds, and their requests |
+//! | `key_overlay` | each member takes the cluster's broker keys from the copy |
 //! | `modules` | fetches the modules of filters from other sets |
 
 mod apply;
+mod broker_keys;
 mod change;
 mod filters;
 mod follow;
 mod groups;
 mod join;
+mod key_overlay;
 mod kinds;
 mod marks;
 mod modules;
@@ -57,10 +60,12 @@ use crate::quota::Quotas;
 use crate::state::CatalogCopy;
 
 pub(crate) use change::Sender;
+pub(crate) use key_overlay::KeyOverlay;
 
 /// Follows and changes the catalog.
 pub(crate) struct Catalog {
     pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) keys: KeyOverlay,
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,

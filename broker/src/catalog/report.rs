@@ -43,6 +43,9 @@ impl Catalog {
         let pending = self.view.lock().pending.clone();
         let mut report = StandingReport::default();
         report.applied = self.copy().version();
+        // Tools take the version to mean that its keys are in force.
+        self.keys.refresh();
+        report.knows_broker_keys = true;
         report.checks_access = self.access.is_some();
         report.is_caught_up = is_caught_up;
         report.is_master = !self.config.get().is_slave();

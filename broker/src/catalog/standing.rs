@@ -141,11 +141,19 @@ impl Catalog {
 
     /// An older catalog that was changed again may have passed the copy's revision. Its old entries then give it away.
     fn has_diverged(&self, content: &Content, own: &Version) -> bool {
-        content.entries.values().any(|entry| {
+        let mut old_entries = content
+            .entries
+            .values()
+            .filter(|entry| entry.revision <= own.revision);
+        old_entries.any(|entry| match Kind::split(&entry.key) {
             // A mark is stored only when it has been applied.
-            let is_stored = Kind::split(&entry.key)
-                .is_some_and(|(kind, _)| is_journalled(kind) && kind != Kind::Mark);
-            is_stored && entry.revision <= own.revision && !self.copy().has(&entry.key, Some(entry))
+            Some((Kind::Mark, _)) | None => false,
+            // So is a broker key, and a master of 0.1.5 stores none. The copy may thus be behind, but never ahead.
+            Some((Kind::BrokerKey, _)) => self
+                .copy()
+                .entry(&entry.key)
+                .is_some_and(|stored| stored.revision >= entry.revision && stored != *entry),
+            Some((kind, _)) => is_journalled(kind) && !self.copy().has(&entry.key, Some(entry)),
         })
     }
 

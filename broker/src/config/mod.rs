@@ -2,11 +2,14 @@
 
 mod archive_keys;
 mod broker_keys;
+mod by_name;
 pub(crate) mod help;
 mod replica_keys;
 mod server_keys;
+mod sources;
 mod store_keys;
 mod timer_keys;
+mod upgrade;
 mod user_keys;
 mod values;
 
@@ -21,10 +24,13 @@ use minimq_store::config as store;
 
 pub use archive_keys::{ArchiveKeys, WhenDiskFull};
 pub use broker_keys::BrokerKeys;
+pub use by_name::cluster_key;
 pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
+pub use sources::{BrokerSources, Program, StoreAccess};
 pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
+pub(crate) use upgrade::IgnoredKeys;
 pub use user_keys::{USERS_REVISION_FILE, UserKeys, own_account, users_folder};
 pub use values::{BrokerRole, FlushDiskType, Hours, RequestMode};
 

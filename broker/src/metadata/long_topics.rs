@@ -59,6 +59,14 @@ impl Metadata {
             .try_for_each(|topic| self.check_reserve_time(config, topic))
     }
 
+    /// Refuses changed keys with which topics or dead letters would not be kept for their time.
+    pub(crate) fn check_retention_keys(&self, changed: &BrokerConfig) -> Result<(), String> {
+        if changed.store.file_reserved_time < self.config.get().store.file_reserved_time {
+            self.check_reserve_times(changed)?;
+        }
+        changed.check_archive_keys()
+    }
+
     pub(crate) fn check_reserve_time(
         &self,
         config: &BrokerConfig,

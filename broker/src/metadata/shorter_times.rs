@@ -111,24 +111,38 @@ impl Metadata {
     /// Changes settings by `update`, and lowers the times in the archive's list with them.
     pub(crate) fn shorten_with<T>(
         &self,
-        mut shortenings: Vec<Shortening>,
+        shortenings: &[Shortening],
         update: impl FnOnce() -> Result<T, Refusal>,
     ) -> Result<(T, PendingChange), Refusal> {
-        shortenings
-            .retain(|shorter| shorter.new_hours < self.log.tables().listed_hours(&shorter.topic));
-        if shortenings.is_empty() {
+        if !shortenings
+            .iter()
+            .any(|shorter| self.lowers_listing(shorter))
+        {
             return Ok((update()?, PendingChange::NONE));
         }
         let durability = self.log.begin_change().synced();
         // First, so that a master that cannot change the list does not change the settings either.
         let mut writer = self.log.writer()?;
         let updated = update()?;
-        let config = self.config.to_arc();
-        let changes = shortenings
-            .iter()
-            .filter_map(|shorter| self.listing(&config, &shorter.topic, shorter.new_hours));
-        writer.write(Vec::from_iter(changes))?;
+        writer.write(self.lowered_listings(&self.config.to_arc(), shortenings))?;
         Ok((updated, durability.until(writer.end())))
+    }
+
+    fn lowers_listing(&self, shorter: &Shortening) -> bool {
+        shorter.new_hours < self.log.tables().listed_hours(&shorter.topic)
+    }
+
+    /// The changes of the archive's list that go with the keys in `config`.
+    pub(crate) fn lowered_listings(
+        &self,
+        config: &BrokerConfig,
+        shortenings: &[Shortening],
+    ) -> Vec<Change> {
+        shortenings
+            .iter()
+            .filter(|shorter| self.lowers_listing(shorter))
+            .filter_map(|shorter| self.listing(config, &shorter.topic, shorter.new_hours))
+            .collect()
     }
 
     /// To be called when the topics have their new times.

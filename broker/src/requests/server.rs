@@ -265,7 +265,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::GET_ALL_CONSUMER_OFFSET => cx.slow_as(command, admin::all_offsets),
         request::GET_ALL_DELAY_OFFSET => cx.slow(command, admin::all_delay_offsets),
         request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => cx.slow(command, admin::system_topics),
-        request::UPDATE_BROKER_CONFIG => cx.slow(command, admin::update_config),
+        request::UPDATE_BROKER_CONFIG => cx.slow_as(command, admin::update_config),
         request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
         request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
         request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view_as),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
+use minimq_protocol::internal::catalog::entries::{BrokerKeyEntry, SetEntry, SetState, TopicEntry};
+use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ pub(crate) enum CopyEdit {
     Remove(String),
     /// The copy has all entries of this version.
     Complete(Version),
-    /// The set no longer belongs to a catalog.
+    /// The set no longer belongs to a catalog. The broker keys stay in force as its other settings do, and no table has them.
     Clear,
 }
 
@@ -66,15 +66,27 @@ struct Stored {
     sets: BTreeMap<String, SetEntry>,
     /// Since when this broker has known of each pause.
     paused_topics: BTreeMap<String, Instant>,
+    broker_keys: BTreeMap<String, BrokerKeyEntry>,
 }
 
 impl Stored {
+    fn insert(&mut self, entry: Entry) {
+        self.index(&entry.key, Some(&entry.value));
+        self.entries.insert(entry.key.clone(), entry);
+    }
+
     fn index(&mut self, key: &str, value: Option<&Opaque>) {
         match Kind::split(key) {
             Some((Kind::Set, name)) => match value.and_then(|value| SetEntry::decode(value).ok()) {
                 Some(set) => _ = self.sets.insert(name.to_owned(), set),
                 None => _ = self.sets.remove(name),
             },
+            Some((Kind::BrokerKey, name)) => {
+                match value.and_then(|value| BrokerKeyEntry::decode(value).ok()) {
+                    Some(entry) => _ = self.broker_keys.insert(name.to_owned(), entry),
+                    None => _ = self.broker_keys.remove(name),
+                }
+            }
             Some((Kind::Topic, name)) => {
                 // The search spares a start the decoding of all topics.
                 let resized = value.filter(|value| value.0.contains("\"resize\""));
@@ -133,6 +145,10 @@ impl CatalogCopy {
         self.stored.read().sets.clone()
     }
 
+    pub(crate) fn broker_keys(&self) -> BTreeMap<String, BrokerKeyEntry> {
+        self.stored.read().broker_keys.clone()
+    }
+
     /// Whether some set is not active, or some topic is paused. Takes no lock.
     pub(crate) fn may_refuse_sends(&self) -> bool {
         self.may_refuse_sends.load(Ordering::Acquire)
@@ -150,16 +166,21 @@ impl CatalogCopy {
     pub(super) fn apply(&self, edit: CopyEdit) {
         let stored = &mut *self.stored.write();
         match edit {
-            CopyEdit::Store(entry) => {
-                stored.index(&entry.key, Some(&entry.value));
-                stored.entries.insert(entry.key.clone(), entry);
-            }
+            CopyEdit::Store(entry) => stored.insert(entry),
             CopyEdit::Remove(key) => {
                 stored.index(&key, None);
                 stored.entries.remove(&key);
             }
             CopyEdit::Complete(version) => stored.version = Some(version),
-            CopyEdit::Clear => *stored = Stored::default(),
+            CopyEdit::Clear => {
+                for (name, entry) in std::mem::take(stored).broker_keys {
+                    stored.insert(Entry::new(
+                        Kind::BrokerKey.key(&name),
+                        ABSENT,
+                        entry.encode(),
+                    ));
+                }
+            }
         }
         self.note_refusals(stored);
     }

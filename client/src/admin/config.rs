@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::broker_keys::{CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD};
 
-use super::{Admin, lines, text};
+use super::{Admin, body_of, lines, text};
 use crate::error::Result;
 
 impl Admin {
@@ -44,4 +45,27 @@ impl Admin {
         let request = Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(lines(settings));
         self.call(addr, request).await.map(drop)
     }
+}
+
+/// Where the values of a broker's keys come from (26). `None` if its release does not say.
+pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>> {
+    let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
+    let answer = admin.call(addr, request).await?;
+    let has_origins = answer.ext.contains(ORIGINS_FIELD);
+    has_origins
+        .then(|| body_of(addr, &answer, KeyOrigins::from_json))
+        .transpose()
+}
+
+/// Has a master put a key into the catalog, or take it out (25). A broker of 0.1.5 would change only its own key.
+pub async fn set_cluster_key(
+    admin: &Admin,
+    addr: &str,
+    key: &str,
+    value: Option<&str>,
+) -> Result<()> {
+    let request = Command::request(request::UPDATE_BROKER_CONFIG)
+        .with_ext(CLUSTER_FIELD, "true")
+        .with_body(format!("{key}={}\n", value.unwrap_or_default()));
+    admin.call(addr, request).await.map(drop)
 }

@@ -7,7 +7,7 @@
 mod access;
 pub(crate) mod catalog;
 mod cluster;
-mod config;
+pub(crate) mod config;
 mod connections;
 mod consumption;
 pub(crate) mod deployed;

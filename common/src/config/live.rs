@@ -37,11 +37,40 @@ pub struct Config<T: Section> {
 struct State {
     /// Known keys that were set, with the source whose value counts.
     given: HashMap<&'static str, Origin>,
+    /// Changed keys that the environment or the command line will set again at the next start.
+    overridden_at_start: HashMap<&'static str, Origin>,
+    /// The keys of the overlay, each with the value that it hides.
+    overlaid: HashMap<&'static str, String>,
     /// Unknown keys in the order in which they were read.
     unknown: Vec<(String, String)>,
     /// The properties file in which changes are stored.
     store: Option<PathBuf>,
     version: Version,
+}
+
+impl State {
+    /// `values` with another overlay, and the values that this one hides.
+    fn replace_overlay<T: Section>(
+        &self,
+        values: &T,
+        overlay: &[(&str, &str)],
+    ) -> (T, HashMap<&'static str, String>) {
+        let mut values = values.clone();
+        for (key, own) in &self.overlaid {
+            let restored = values.set(key, own, Reading::Start);
+            debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
+        }
+        let mut overlaid = HashMap::new();
+        values.clone().show(&mut |key, own| {
+            if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
+                && values.set(key.name, value, Reading::RunTime).is_ok()
+            {
+                overlaid.insert(key.name, own.unwrap_or_default());
+            }
+        });
+        values.derive(&|name| self.given.contains_key(name) || overlaid.contains_key(name));
+        (values, overlaid)
+    }
 }
 
 /// Counts changes, as in the header of code 26.
@@ -102,12 +131,36 @@ impl<T: Section> Config<T> {
         clock: Clock,
     ) -> Result<Self, ConfigError> {
         let mut warnings = Vec::new();
+        let ordered = sources.given::<T>(&mut warnings)?;
+        Self::resolve(sources, ordered, warnings, finish, clock)
+    }
+
+    /// [`Config::load`] for a role that has put the values of `sources`, and others, in order itself.
+    ///
+    /// # Errors
+    /// As there.
+    #[doc(hidden)]
+    pub fn load_given(
+        sources: &Sources,
+        ordered: Vec<Given>,
+        warnings: Vec<Warning>,
+    ) -> Result<Self, ConfigError> {
+        Self::resolve(sources, ordered, warnings, |_| Ok(()), Clock::system())
+    }
+
+    fn resolve(
+        sources: &Sources,
+        ordered: Vec<Given>,
+        mut warnings: Vec<Warning>,
+        finish: Finish<T>,
+        clock: Clock,
+    ) -> Result<Self, ConfigError> {
         let mut values = T::default();
         let mut given: HashMap<&'static str, Origin> = HashMap::new();
         let mut unknown: Vec<(String, String)> = Vec::new();
         let mut last: Vec<(Option<&'static Key>, Given)> = Vec::new();
         // Parse only the value that counts. A wrong value that is overridden is no error.
-        for one in sources.given::<T>(&mut warnings)? {
+        for one in ordered {
             let key = find_key::<T>(&one.key);
             let name = |key: Option<&'static Key>, one: &Given| {
                 key.map_or(one.key.clone(), |key| key.name.to_owned())
@@ -202,6 +255,8 @@ impl<T: Section> Config<T> {
         };
         let state = State {
             given,
+            overridden_at_start: HashMap::new(),
+            overlaid: HashMap::new(),
             unknown,
             store: sources.file().map(PathBuf::from),
             version,
@@ -231,6 +286,8 @@ impl<T: Section> Config<T> {
         });
         let state = State {
             given,
+            overridden_at_start: HashMap::new(),
+            overlaid: HashMap::new(),
             unknown: Vec::new(),
             store: None,
             version,
@@ -262,6 +319,12 @@ impl<T: Section> Config<T> {
     #[must_use]
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
+    }
+
+    /// Adds a warning of the start.
+    #[doc(hidden)]
+    pub fn add_warning(&mut self, warning: Warning) {
+        self.warnings.push(warning);
     }
 
     /// Time and number of changes.
@@ -337,7 +400,9 @@ impl<T: Section> Config<T> {
             return Ok(Update::default());
         }
         new.derive(&|name| {
-            state.given.contains_key(name) || keys.iter().any(|key| key.name == name)
+            state.given.contains_key(name)
+                || state.overlaid.contains_key(name)
+                || keys.iter().any(|key| key.name == name)
         });
         (self.finish)(&mut new)
             .map_err(|invalid| UpdateError::Value(problem_of(&new, invalid, Origin::RunTime)))?;
@@ -355,12 +420,52 @@ impl<T: Section> Config<T> {
             counter: state.version.counter + 1,
         };
         for key in keys {
+            state.overlaid.remove(key.name);
             let before = state.given.insert(key.name, Origin::RunTime);
             if let Some(before @ (Origin::Environment(_) | Origin::CommandLine)) = before {
+                state.overridden_at_start.insert(key.name, before.clone());
                 update.overridden_at_start.push((key.name, before));
             }
         }
         Ok(update)
+    }
+
+    /// The source that will undo the change of this key at the next start.
+    #[doc(hidden)]
+    pub fn overriding_origin(&self, key: &str) -> Option<Origin> {
+        self.state.lock().overridden_at_start.get(key).cloned()
+    }
+
+    /// Replaces the overlay: valid values that are stored elsewhere, and override all sources. An update takes its keys out of it.
+    #[doc(hidden)]
+    pub fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update {
+        let mut state = self.state.lock();
+        let old = self.values.load_full();
+        let (new, overlaid) = state.replace_overlay(&*old, overlay);
+        let changed = differences(&*old, &new);
+        self.values.store(Arc::new(new));
+        state.overlaid = overlaid;
+        state.version = Version {
+            timestamp_ms: self.clock.now_ms(),
+            counter: state.version.counter + 1,
+        };
+        Update {
+            changed,
+            ..Update::default()
+        }
+    }
+
+    /// The values that [`Config::set_overlay`] would give.
+    #[doc(hidden)]
+    pub fn with_overlay(&self, overlay: &[(&str, &str)]) -> T {
+        let state = self.state.lock();
+        state.replace_overlay(&*self.values.load_full(), overlay).0
+    }
+
+    /// Whether the value of this key comes from the overlay.
+    #[doc(hidden)]
+    pub fn is_overlaid(&self, key: &str) -> bool {
+        self.state.lock().overlaid.contains_key(key)
     }
 
     /// Changes values for as long as the role runs, mutable or not, and stores them nowhere: for what the role itself

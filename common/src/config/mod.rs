@@ -69,7 +69,7 @@ pub use live::{Change, Finish, Snapshot, Update, Version};
 pub(crate) use security::looks_secret;
 pub use sources::Sources;
 #[doc(hidden)]
-pub use sources::environment_name;
+pub use sources::{Given, environment_name};
 #[doc(hidden)]
 pub use value::{ByteSize, Reading, Value};
 

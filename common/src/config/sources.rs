@@ -158,7 +158,11 @@ impl Sources {
     }
 
     /// All values that were set. Later ones override earlier ones.
-    pub(super) fn given<T: Section>(
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    #[doc(hidden)]
+    pub fn given<T: Section>(
         &self,
         warnings: &mut Vec<Warning>,
     ) -> Result<Vec<Given>, ConfigError> {
@@ -225,10 +229,14 @@ impl Sources {
 }
 
 /// One given value.
-pub(super) struct Given {
-    pub(super) key: String,
-    pub(super) value: String,
-    pub(super) origin: Origin,
+#[derive(Clone)]
+pub struct Given {
+    /// The key, as its source spells it.
+    pub key: String,
+    /// The value, not yet parsed.
+    pub value: String,
+    /// Where it was set.
+    pub origin: Origin,
 }
 
 const PREFIX: &str = "MINIMQ_";

@@ -222,7 +222,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-pub(super) async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
+async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
     let places = match (
         args.target.broker.as_deref(),

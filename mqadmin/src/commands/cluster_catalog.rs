@@ -113,11 +113,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
             "--prefer must be {CATALOG} or {set}"
         )));
     }
-    let mut members = cx.places(None).await?;
-    members.retain(|place| place.broker == *set);
-    let candidate = Candidate::read(cx, &members).await?.ok_or_else(|| {
-        Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
-    })?;
+    let candidate = read_candidate(cx, set).await?;
     let done = candidate.join(cx, prefer.as_slice()).await?;
     let target = Target {
         broker: Some(set.clone()),
@@ -147,6 +143,14 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         "{set} {result} the catalog of {}",
         candidate.master.cluster
     )))
+}
+
+async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
+    let mut members = cx.places(None).await?;
+    members.retain(|place| place.broker == set);
+    Candidate::read(cx, &members).await?.ok_or_else(|| {
+        Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
+    })
 }
 
 fn merge_report(
@@ -226,4 +230,23 @@ pub async fn init_catalog(
         .await
         .map_err(|failure| failure.describe())?;
     Ok([&cx.reach.take_warnings(), report.not_done()].concat())
+}
+
+/// Does what `mqadmin cluster join SET --prefer SET` does. Returns its warnings, and the differences that it has found.
+///
+/// # Errors
+/// Why the set stays outside of the catalog.
+pub async fn join_catalog(
+    name_servers: &str,
+    tls: Vec<(String, String)>,
+    account: Option<Credentials>,
+    set: &str,
+) -> Result<Vec<String>, String> {
+    let cx = Context::without_options(name_servers, tls, account).await?;
+    let prefer = [set.to_owned()];
+    let joined = async { read_candidate(&cx, set).await?.join(&cx, &prefer).await };
+    let joined = joined.await.map_err(|failure| failure.describe())?;
+    let mut warnings = cx.reach.take_warnings();
+    warnings.extend(joined.differences.iter().map(Difference::to_string));
+    Ok(warnings)
 }

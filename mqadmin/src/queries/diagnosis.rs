@@ -7,10 +7,10 @@ mod deployed;
 mod drift;
 mod group_settings;
 mod groups;
+mod member_keys;
 mod proxies;
 mod quotas;
 mod replicas;
-mod times;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +162,7 @@ pub(crate) async fn look(
     let masters = Vec::from_iter(alive.iter().filter(|place| place.id == 0));
     let masters = cx.all(&masters, |place| Master::read(cx, place)).await;
     archive::examine(cx, &alive, &masters, &mut found).await;
-    times::examine(cx, &alive, &mut found).await;
+    member_keys::examine(cx, &alive, &mut found).await;
     filter_servers(cx, &places, &mut found).await;
     own_figures(cx, &alive, &mut found).await;
     quotas::examine(cx, &alive, &places, &mut found).await;

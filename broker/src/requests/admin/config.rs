@@ -5,26 +5,30 @@
 
 use std::sync::Arc;
 
-use minimq_common::config::{Reading, Section, UpdateError};
-use minimq_common::logging;
+use minimq_common::acl::internal::Rights;
+use minimq_common::config::{Reading, Section};
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
 use minimq_protocol::code::response;
 use minimq_protocol::header::GetBrokerConfigResponse;
+use minimq_protocol::internal::catalog::broker_keys::{CLUSTER_FIELD, ORIGINS_FIELD};
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::services::Broker;
 use crate::state::Change;
 
-use super::super::context::{Handled, PendingResponse, success};
-
-/// These keys can never be changed by a request, even if configBlackList does not contain them.
-const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
+use super::super::context::{Admitted, Handled, PendingResponse, success};
 
 /// Code 26.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
+    if request.ext.contains(ORIGINS_FIELD) {
+        let origins = broker.catalog.keys.origins();
+        return Ok(success(request)
+            .with_ext(ORIGINS_FIELD, "true")
+            .with_body(origins.to_wire()));
+    }
     let version = broker.config.version();
     let version = DataVersion {
         counter: version.counter,
@@ -64,18 +68,20 @@ fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
 }
 
 /// Code 25.
-pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+pub(crate) fn update(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Result<PendingResponse, Refusal> {
     if request.body.is_empty() {
         return Ok(success(request).into());
     }
     let wanted = PropertiesFile::parse(&request.body)
         .map_err(|error| Refusal::error(format!("string2Properties error: {error}")))?;
-    let black_list = broker.config.get().broker.config_black_list.clone();
-    let listed = |key: &str| {
-        let mut all = BLACK_LIST.into_iter().chain(black_list.split(';'));
-        all.any(|listed| listed.trim() == key)
-    };
-    if let Some(entry) = wanted.entries().find(|entry| listed(entry.key.trim())) {
+    if let Some(entry) = wanted
+        .entries()
+        .find(|entry| broker.config.get().is_black_listed(entry.key.trim()))
+    {
         tracing::warn!(
             key = entry.key,
             "a change of a key in the black list was refused"
@@ -85,8 +91,41 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
             "Can not update config in black list.",
         ));
     }
-    check_changes(broker, &wanted).map_err(Refusal::error)?;
-    let shortenings = broker.metadata.shortenings_by_settings(&wanted);
+    match request.ext.contains(CLUSTER_FIELD) {
+        true => update_cluster(broker, Admitted::of(request, rights), &wanted),
+        false => update_locally(broker, request, &wanted),
+    }
+}
+
+fn update_cluster(
+    broker: &Arc<Broker>,
+    sender: Admitted,
+    wanted: &PropertiesFile,
+) -> Result<PendingResponse, Refusal> {
+    let [entry] = &Vec::from_iter(wanted.entries())[..] else {
+        return Err(Refusal::error(format!(
+            "a request with {CLUSTER_FIELD} must have exactly one key"
+        )));
+    };
+    let (key, value) = (entry.key.to_owned(), entry.value.trim().to_owned());
+    let (broker, request) = (broker.clone(), sender.request.clone());
+    Ok(PendingResponse::deferred(&request, async move {
+        let value = Some(value.as_str()).filter(|value| !value.is_empty());
+        let change = broker
+            .catalog
+            .change_broker_key(&key, value, &sender)
+            .await?;
+        Ok(PendingResponse::after(change, success(&sender.request)))
+    }))
+}
+
+fn update_locally(
+    broker: &Broker,
+    request: &Command,
+    wanted: &PropertiesFile,
+) -> Result<PendingResponse, Refusal> {
+    check_changes(broker, wanted).map_err(Refusal::error)?;
+    let shortenings = broker.metadata.shortenings_by_settings(wanted);
     // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
         && wanted
@@ -97,26 +136,8 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
-    let update = || {
-        broker.config.update(&wanted).map_err(|error| {
-            tracing::warn!(%error, "a change of settings was refused");
-            match &error {
-                UpdateError::NotMutable { .. } => {
-                    Refusal::new(response::NO_PERMISSION, error.to_string())
-                }
-                _ => Refusal::error(error.to_string()),
-            }
-        })
-    };
-    let (update, listed_times) = broker.metadata.shorten_with(shortenings, update)?;
-    for change in &update.changed {
-        tracing::info!(
-            key = change.key,
-            old = change.old.as_deref().unwrap_or_default(),
-            new = change.new.as_deref().unwrap_or_default(),
-            "setting changed"
-        );
-    }
+    let update = || broker.catalog.keys.alter_locally(wanted);
+    let (update, listed_times) = broker.metadata.shorten_with(&shortenings, update)?;
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }
@@ -125,7 +146,6 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
             "routes name the new listenPort at once, but the broker keeps the port of its start until it is restarted"
         );
     }
-    apply(broker);
     if wanted
         .entries()
         .any(|entry| entry.key.trim() == "fileReservedTime")
@@ -154,8 +174,11 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
 fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
+    // A start checks the broker's own keys before it knows the cluster's.
+    let mut own = broker.config.with_overlay(&[]);
     for entry in wanted.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);
+        let _ = own.set(entry.key, entry.value, Reading::RunTime);
     }
     let host = &after.broker.broker_ip1;
     let port = after.server.listen_port;
@@ -178,19 +201,7 @@ fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String>
             );
         }
     }
-    if after.store.file_reserved_time < before.store.file_reserved_time {
-        broker.metadata.check_reserve_times(&after)?;
-    }
-    after.check_archive_keys()?;
+    broker.metadata.check_retention_keys(&after)?;
+    own.check_archive_keys().map_err(|why| format!("this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own keys, {why}"))?;
     after.check_replica_keys()
-}
-
-/// Passes the new settings on to the store and the log, which keep copies.
-fn apply(broker: &Broker) {
-    let config = broker.config.to_arc();
-    broker.store.reconfigure(&config.store_config());
-    if let Err(error) = logging::set_level(&config.logging.level) {
-        tracing::warn!(%error, "logLevel");
-    }
-    broker.settings_changed.notify_waiters();
 }

@@ -1,16 +1,19 @@
 //! Settings of every kind of entry. Each is a number, which operators change at any broker and read at any other.
 
 use futures_util::future::join_all;
+use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     DeployedFilters, FilterAttachment, FullGroup, FullTopic, QuotaList, SubscriptionGroupConfig,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+use minimq_protocol::internal::catalog::broker_keys::CLUSTER_FIELD;
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::sets::{SETS_FIELD, Standing};
 
+use crate::config::BrokerConfig;
 use crate::simulation::actors::group_request;
 use crate::simulation::model::{FILTERED, Outcome};
 use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
@@ -21,6 +24,7 @@ use super::topics::{LASTING, topic_request};
 
 /// It is deleted and made again, and keeps its offsets.
 pub(super) const GROUP: &str = "Watched";
+const KEY: &str = "maxOffsets";
 const FILTER: &str = "chosen";
 const FILTER_VERSIONS: i64 = 4;
 const PARAMETER: &str = "value";
@@ -34,6 +38,8 @@ pub(super) enum Setting {
     Group,
     Attachment,
     Quota,
+    /// The broker key [`KEY`].
+    BrokerKey,
     /// Whether this user exists.
     User(&'static str),
     /// Whether this set refuses new messages. Only sends show that.
@@ -51,6 +57,7 @@ impl Setting {
             Self::Attribute("send.bytes"),
             Self::Group,
             Self::Attachment,
+            Self::BrokerKey,
         ];
         if access == Access::Users {
             all.extend([Self::Quota, Self::User("billing"), Self::User("shipping")]);
@@ -127,6 +134,12 @@ impl Operator {
                 },
             ),
             (Setting::Attachment, _) => self.prepare_attachment(value).await?,
+            (Setting::BrokerKey, _) => Command::request(request::UPDATE_BROKER_CONFIG)
+                .with_ext(CLUSTER_FIELD, "true")
+                .with_body(match value {
+                    Setting::ABSENT => format!("{KEY}="),
+                    _ => format!("{KEY}={value}"),
+                }),
             (Setting::Quota, _) => Command::request(request::UPDATE_ACCOUNT_QUOTA)
                 .with_ext("account", ACCOUNT)
                 .with_ext("attributes", &attribute_change("consume.rate", value)),
@@ -265,6 +278,17 @@ impl Operator {
             Setting::Attachment => {
                 let attached = self.filters().await?.attached.pop();
                 attached.map(|attached| attached.attachment.parameters[PARAMETER].parse().unwrap())
+            }
+            Setting::BrokerKey => {
+                // A broker lists its keys even before it serves.
+                client.call(read_topic).await.ok()?;
+                let answer = client
+                    .call(Command::request(request::GET_BROKER_CONFIG))
+                    .await
+                    .ok()?;
+                let keys = PropertiesFile::parse(&answer.body).unwrap();
+                let value: i64 = keys.get(KEY).unwrap().parse().unwrap();
+                (value != BrokerConfig::default().max_offsets as i64).then_some(value)
             }
             Setting::Quota => {
                 let answer = client

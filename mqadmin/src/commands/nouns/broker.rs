@@ -3,19 +3,15 @@
 use clap::Args;
 use serde_json::json;
 
-use super::differences::compared;
+use super::broker_keys::{self, Listing};
 use super::settings::Setting;
 use super::{Noun, Verb, description, positional};
 use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::brokers::{MembersArgs, UpdateBrokerConfigArgs, get_config, update_config};
 use crate::commands::election::{ElectMasterArgs, elect};
 use crate::commands::overview::BROKER_COLUMNS;
 use crate::commands::scaling;
 use crate::context::Context;
-use crate::failure::Failure;
 use crate::queries::overview::{BrokerState, broker_states};
-use crate::queries::pairs;
-use crate::queries::settings::Settings;
 use crate::report::Report;
 use crate::target::Target;
 
@@ -33,11 +29,11 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Own(CommandSpec {
             name: "broker alter",
-            about: "Change settings of a running broker",
+            about: "Change local settings of a running broker",
             example: "broker alter broker-a --set maxMessageSize=1048576",
             danger: None,
             run: &Run::of(async |cx, args: &AlterArgs| {
-                alter(cx, args.broker.target(), &args.set).await
+                broker_keys::alter_broker(cx, &args.broker.target(), &args.set).await
             }),
         }),
         Verb::Own(CommandSpec {
@@ -57,6 +53,18 @@ pub(super) const NOUN: Noun = Noun {
 struct BrokerArgs {
     /// The name of a set, which means its master, or host:port
     broker: String,
+}
+
+#[derive(Args)]
+struct DescribeArgs {
+    #[command(flatten)]
+    broker: BrokerArgs,
+    /// Lists all keys; the default in a pipe
+    #[arg(long)]
+    all: bool,
+    /// Lists only the keys that differ from their defaults, with their origins; the default on a terminal
+    #[arg(long, conflicts_with = "all")]
+    changed: bool,
 }
 
 #[derive(Args)]
@@ -86,14 +94,13 @@ impl BrokerArgs {
     }
 }
 
-async fn describe(cx: &Context, args: &BrokerArgs) -> Outcome {
-    let settings = get_config(
-        cx,
-        &MembersArgs {
-            target: args.target(),
-        },
-    )
-    .await?;
+async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
+    let listing = match args.changed || cx.is_on_terminal() && !args.all {
+        true => Listing::Changed,
+        false => Listing::All,
+    };
+    let args = &args.broker;
+    let (settings, origins) = broker_keys::describe(cx, &args.target(), listing).await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
     let table = Report::default()
@@ -115,50 +122,9 @@ async fn describe(cx: &Context, args: &BrokerArgs) -> Outcome {
     };
     Ok(description(
         cx,
-        json!({ "broker": args.broker }),
+        json!({ "broker": args.broker, "origins": origins.unwrap_or_default() }),
         state,
         settings,
         parts,
     ))
-}
-
-async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Failure> {
-    let members = target.members(cx).await?;
-    let (configs, _) = cx
-        .each(&members, |addr| cx.admin.broker_config(addr))
-        .await?;
-    let settings = |text: &str| {
-        pairs(text)
-            .into_iter()
-            .map(|(key, value)| (key, value.into()))
-            .collect()
-    };
-    Ok(configs.iter().map(|(_, text)| settings(text)).collect())
-}
-
-/// Changes one key after the other. A cluster includes its slaves.
-pub(super) async fn alter(cx: &Context, target: Target, settings: &[Setting]) -> Outcome {
-    let mut report = Report::new(json!({}));
-    for (index, Setting { key, value }) in settings.iter().enumerate() {
-        let args = UpdateBrokerConfigArgs {
-            target: target.clone(),
-            key: key.clone(),
-            value: value.clone(),
-            update_all_broker: target.cluster.is_some(),
-        };
-        let read = async |cx: &Context| settings_of(cx, &target).await;
-        report = match compared(
-            cx,
-            std::slice::from_ref(key),
-            read,
-            update_config(cx, &args),
-        )
-        .await
-        {
-            Ok(done) => report.section(key, done),
-            Err(failure) if index == 0 => return Err(failure),
-            Err(failure) => report.partly(format!("{key} is not changed: {}", failure.describe())),
-        };
-    }
-    Ok(report)
 }

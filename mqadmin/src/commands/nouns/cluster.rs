@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::settings::Setting;
-use super::{Noun, Verb, broker};
+use super::{Noun, Verb, broker_keys};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::cluster_catalog;
 use crate::context::Context;
@@ -18,7 +18,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("health", "clusterDiagnose"),
         Verb::Own(CommandSpec {
             name: "cluster alter",
-            about: "Change settings of all running masters and slaves",
+            about: "Change settings of all brokers; with a catalog, also of later ones",
             example: "cluster alter --set maxMessageSize=1048576",
             danger: None,
             run: &Run::of(alter),
@@ -36,11 +36,15 @@ struct AlterArgs {
     #[arg(short, long = "clusterName", alias = "cluster")]
     cluster: Option<String>,
     /// KEY=VALUE; may be repeated
-    #[arg(long, required = true)]
+    #[arg(long, required_unless_present = "unset")]
     set: Vec<Setting>,
+    /// Takes a key out of the catalog, so that each broker's own value counts; may be repeated
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
 }
 
 async fn alter(cx: &Context, args: &AlterArgs) -> Outcome {
     let target = Target::of_cluster(args.cluster.as_deref());
-    broker::alter(cx, target.or_only_cluster(cx).await?, &args.set).await
+    let target = target.or_only_cluster(cx).await?;
+    broker_keys::alter_cluster(cx, &target, &args.set, &args.unset).await
 }

@@ -2,6 +2,7 @@
 
 mod archive;
 mod broker;
+mod broker_keys;
 mod cluster;
 pub(crate) mod context;
 mod differences;

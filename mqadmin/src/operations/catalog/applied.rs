@@ -25,6 +25,7 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum Subject<'n> {
     Topic(&'n str),
     Group(&'n str),
+    BrokerKey(&'n str),
     Kinds(&'n [Kind]),
 }
 
@@ -33,6 +34,7 @@ impl Subject<'_> {
         Kind::split(key).is_some_and(|(kind, name)| match self {
             Self::Topic(topic) => matches!(kind, Kind::Topic | Kind::Mark) && name == topic,
             Self::Group(group) => kind == Kind::Group && name == group,
+            Self::BrokerKey(key) => kind == Kind::BrokerKey && name == key,
             Self::Kinds(kinds) => kinds.contains(&kind),
         })
     }

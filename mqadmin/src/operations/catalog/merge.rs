@@ -121,9 +121,11 @@ impl Merge {
             .find(|name| [CATALOG, own.source].contains(&name.as_str()));
         let outcome = match (own.kind(), preferred) {
             (Some(Kind::User), _) => Some("left out: create it again if it is needed"),
-            // A filter that was detached would drop messages again, at all sets.
-            (Some(Kind::Attachment), None) => None,
-            (Some(Kind::Attachment), Some(name)) if name == CATALOG => Some("left out"),
+            // A filter that was detached would drop messages again, at all sets. So could a broker key that was unset.
+            (Some(Kind::Attachment | Kind::BrokerKey), None) => None,
+            (Some(Kind::Attachment | Kind::BrokerKey), Some(name)) if name == CATALOG => {
+                Some("left out")
+            }
             _ => {
                 self.values.insert(own.key.to_owned(), own.value.clone());
                 Some("added")
@@ -276,7 +278,9 @@ impl<'v> Variant<'v> {
         Ok(match self.kind() {
             Some(Kind::Topic) => self.topic()?.sets.contains_key(set),
             Some(Kind::Group) => !self.is_default_group(),
-            Some(Kind::User | Kind::AccountQuota | Kind::Filter | Kind::Attachment) => true,
+            Some(
+                Kind::User | Kind::AccountQuota | Kind::Filter | Kind::Attachment | Kind::BrokerKey,
+            ) => true,
             _ => false,
         })
     }
@@ -289,7 +293,7 @@ impl<'v> Variant<'v> {
         let (left, right) = (self.settings(), other.settings());
         let has_secrets = !matches!(
             self.kind(),
-            Some(Kind::Topic | Kind::Group | Kind::AccountQuota | Kind::Filter)
+            Some(Kind::Topic | Kind::Group | Kind::AccountQuota | Kind::Filter | Kind::BrokerKey)
         );
         let parts = differing_keys(&left, &right)
             .into_iter()
@@ -328,6 +332,7 @@ impl<'v> Variant<'v> {
                     settings.extend(numbers.map(|(key, number)| (key.to_owned(), number.into())));
                 }
             }
+            Some(Kind::BrokerKey) => _ = settings.remove("at"),
             Some(Kind::Group) => {
                 if let Ok(group) =
                     GroupEntry::decode(self.value).and_then(|entry| entry.settings(""))

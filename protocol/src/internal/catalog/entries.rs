@@ -1,4 +1,4 @@
-//! The values of sets, topics, deleted topics and groups.
+//! The values of sets, topics, deleted topics, groups and broker keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -35,6 +35,16 @@ setting! {
         state: SetState = "state";
         /// An empty store has taken the place of its own, so nobody can count the messages that it had.
         wiped: bool = "wiped";
+    }
+}
+
+setting! {
+    /// A configuration key of all brokers.
+    pub struct BrokerKeyEntry: BrokerKey {
+        /// When it was set, in ms since 1970. Unlike the revision, this identifies the change in a rebuilt catalog too.
+        at_ms: i64 = "at";
+        /// As in a properties file.
+        value: String = "value";
     }
 }
 

@@ -1,6 +1,7 @@
 //! A cluster's catalog: the settings that all its broker sets share.
 
 pub mod accounts;
+pub mod broker_keys;
 pub mod content;
 pub mod entries;
 pub mod filters;

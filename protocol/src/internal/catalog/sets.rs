@@ -43,6 +43,8 @@ body! {
         is_caught_up: bool = "isCaughtUp";
         /// Whether it is the master of its set.
         is_master: bool = "isMaster";
+        /// Whether its release obeys the broker keys in a catalog. To 0.1.5, such an entry is pending.
+        knows_broker_keys: bool = "knowsBrokerKeys";
         /// Whether it could not run a deployed filter now.
         lacks_filter_server: bool = "lacksFilterServer";
         /// The longest `reserve.time` that it can honour. `None`: it has an archive.

@@ -33,6 +33,8 @@ wire_enum! {
         Filter = "filter",
         /// The filter of a group and a topic.
         Attachment = "attachment",
+        /// A configuration key of all brokers.
+        BrokerKey = "key",
     }
 }
 

@@ -1,0 +1,221 @@
+//! Lays the cluster's broker keys over this member's own. They come from the set's copy of the catalog, so slaves, replaced members
+//! and restored stores have them without a name server.
+//!
+//! Of `cluster alter` and `broker alter`, the later one counts: a member records which change of the cluster's key it has overridden.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use minimq_common::config::{Config, Origin, Section, Update, UpdateError};
+use minimq_common::properties_file::{PropertiesFile, append_pair};
+use minimq_common::{atomic_file, logging};
+use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::broker_keys::KeyOrigins;
+use minimq_protocol::internal::catalog::entries::BrokerKeyEntry;
+use minimq_store::Store;
+use tokio::sync::Notify;
+
+use crate::base::{Mutex, Refusal, may_block, rank, read_saved};
+use crate::config::{BrokerConfig, IgnoredKeys};
+use crate::state::CatalogCopy;
+
+const OVERRIDES_FILE: &str = "config/overrides.properties";
+const OVERRIDES_HEAD: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has overridden here.\n";
+
+type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
+/// The [`BrokerKeyEntry::at_ms`] of the entries that do not count at this member, by key.
+type Overrides = BTreeMap<String, i64>;
+
+pub(crate) struct KeyOverlay {
+    config: Arc<Config<BrokerConfig>>,
+    store: Arc<Store>,
+    copy: Arc<CatalogCopy>,
+    settings_changed: Arc<Notify>,
+    /// Held while keys change, which may wait for the disk.
+    overrides: Mutex<Overrides, { rank::FILE }>,
+    /// The entries that the configuration reflects.
+    applied: Mutex<ClusterKeys>,
+}
+
+impl KeyOverlay {
+    /// Applies the keys that the store has. To be called before anything can expire.
+    pub(crate) fn open(
+        config: Arc<Config<BrokerConfig>>,
+        store: Arc<Store>,
+        copy: Arc<CatalogCopy>,
+        settings_changed: Arc<Notify>,
+    ) -> Self {
+        let overlay = Self {
+            overrides: Mutex::new(read_overrides(&config)),
+            applied: Mutex::default(),
+            config,
+            store,
+            copy,
+            settings_changed,
+        };
+        overlay.refresh();
+        overlay
+    }
+
+    /// Makes the configuration agree with the copy of the catalog.
+    pub(crate) fn refresh(&self) {
+        let entries = self.copy.broker_keys();
+        if entries != *self.applied.lock() {
+            may_block(|| self.apply_copy(&self.overrides.lock()));
+        }
+    }
+
+    fn apply_copy(&self, overrides: &Overrides) {
+        let entries = self.copy.broker_keys();
+        let update = self.config.set_overlay(&self.in_force(&entries, overrides));
+        for key in update.changed.iter().map(|change| change.key) {
+            let origin = self.config.origin(key);
+            if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
+            {
+                tracing::warn!(
+                    "{origin}: {key} has no effect, because the cluster's value counts: `mqadmin cluster alter --unset {key}` ends that"
+                );
+            }
+        }
+        for (key, entry) in &entries {
+            if let Err(why) = self.config.get().check_cluster_key(key, &entry.value) {
+                tracing::warn!("a key of the cluster has no effect here: {why}");
+            }
+        }
+        self.publish(&update);
+        *self.applied.lock() = entries;
+    }
+
+    fn in_force<'e>(
+        &self,
+        entries: &'e ClusterKeys,
+        overrides: &Overrides,
+    ) -> Vec<(&'e str, &'e str)> {
+        let config = self.config.to_arc();
+        entries
+            .iter()
+            .filter(|(key, entry)| overrides.get(*key) != Some(&entry.at_ms))
+            .map(|(key, entry)| (key.as_str(), entry.value.as_str()))
+            .filter(|(key, value)| config.check_cluster_key(key, value).is_ok())
+            .collect()
+    }
+
+    /// The configuration after the copy has got this entry, or has lost it.
+    pub(super) fn preview(&self, key: &str, entry: Option<&BrokerKeyEntry>) -> BrokerConfig {
+        let mut entries = self.copy.broker_keys();
+        entries.remove(key);
+        entries.extend(entry.map(|entry| (key.to_owned(), entry.clone())));
+        self.config
+            .with_overlay(&self.in_force(&entries, &self.overrides.lock()))
+    }
+
+    /// Changes keys of this member alone. Waits for the disk.
+    pub(crate) fn alter_locally(&self, requested: &PropertiesFile) -> Result<Update, Refusal> {
+        self.refresh();
+        let mut overrides = self.overrides.lock();
+        let update = self.config.update(requested).map_err(|error| {
+            tracing::warn!(%error, "a change of settings was refused");
+            match &error {
+                UpdateError::NotMutable { .. } => {
+                    Refusal::new(response::NO_PERMISSION, error.to_string())
+                }
+                _ => Refusal::error(error.to_string()),
+            }
+        })?;
+        self.publish(&update);
+        self.record_overrides(&mut overrides)
+            .and_then(|()| IgnoredKeys::release(&self.config.to_arc(), requested))
+            .map_err(|why| {
+                Refusal::error(format!(
+                    "the change lasts only until a restart, so repeat it: {why}"
+                ))
+            })?;
+        Ok(update)
+    }
+
+    fn record_overrides(&self, overrides: &mut Overrides) -> Result<(), String> {
+        let applied = self.applied.lock().clone().into_iter();
+        *overrides = applied
+            .filter(|(key, _)| !self.config.is_overlaid(key))
+            .map(|(key, entry)| (key, entry.at_ms))
+            .collect();
+        if overrides.is_empty() {
+            return Ok(());
+        }
+        let mut text = OVERRIDES_HEAD.to_owned();
+        for (key, at_ms) in overrides {
+            append_pair(&mut text, key, &at_ms.to_string());
+        }
+        atomic_file::write_with_backup(&overrides_file(&self.config), text.as_bytes())
+            .map_err(|error| error.to_string())
+    }
+
+    /// Passes changed keys on to the parts that keep copies.
+    fn publish(&self, update: &Update) {
+        for change in &update.changed {
+            tracing::info!(
+                key = change.key,
+                old = change.old.as_deref().unwrap_or_default(),
+                new = change.new.as_deref().unwrap_or_default(),
+                "setting changed"
+            );
+        }
+        let config = self.config.to_arc();
+        self.store.reconfigure(&config.store_config());
+        if update.changed("logLevel")
+            && let Err(error) = logging::set_level(&config.logging.level)
+        {
+            tracing::warn!(%error, "logLevel");
+        }
+        self.settings_changed.notify_waiters();
+    }
+
+    /// For `mqadmin broker describe`.
+    pub(crate) fn origins(&self) -> KeyOrigins {
+        let config = self.config.to_arc();
+        let mut defaults = BTreeMap::new();
+        BrokerConfig::default().show(&mut |key, value| _ = defaults.insert(key.name, value));
+        let mut answer = KeyOrigins::default();
+        config.show(&mut |key, value| {
+            let origin = match self.config.origin(key.name) {
+                _ if self.config.is_overlaid(key.name) => "cluster alter".to_owned(),
+                Origin::RunTime => {
+                    let at_start = self.config.overriding_origin(key.name);
+                    answer
+                        .overridden_at_start
+                        .extend(at_start.map(|origin| (key.name.to_owned(), origin.to_string())));
+                    "broker alter".to_owned()
+                }
+                _ if key.ignored.is_some() || defaults.get(key.name) == Some(&value) => return,
+                _ if config.store.enable_controller_mode
+                    && ["brokerRole", "brokerId"].contains(&key.name) =>
+                {
+                    "election".to_owned()
+                }
+                Origin::Default if self.config.is_given(key.name) => "minimq".to_owned(),
+                Origin::Default => "other keys".to_owned(),
+                origin => origin.to_string(),
+            };
+            answer.origins.insert(key.name.to_owned(), origin);
+        });
+        answer
+    }
+}
+
+fn overrides_file(config: &Config<BrokerConfig>) -> PathBuf {
+    config.get().store.store_path_root_dir.join(OVERRIDES_FILE)
+}
+
+/// An override ends when its value no longer comes from the file in which `broker alter` has stored it.
+fn read_overrides(config: &Config<BrokerConfig>) -> Overrides {
+    let file = read_saved(&overrides_file(config), PropertiesFile::parse).unwrap_or_else(|error| {
+        tracing::error!(%error, "the cluster's keys override those of `mqadmin broker alter`");
+        None
+    });
+    file.unwrap_or_default()
+        .entries()
+        .filter(|line| matches!(config.origin(line.key), Origin::File(..)))
+        .filter_map(|line| Some((line.key.to_owned(), line.value.trim().parse().ok()?)))
+        .collect()
+}

@@ -1,0 +1,87 @@
+//! Keys by their names: their values as text, and who may change them.
+
+use minimq_common::config::{Reading, Section, UpdateError, find_key};
+
+use super::BrokerConfig;
+
+/// These keys can never be changed by a request, even if configBlackList does not contain them.
+const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
+/// They can change at run time, but a machine or a set that comes later must not inherit them.
+const LOCAL_KEYS: [&str; 5] = [
+    "brokerIP1",
+    "listenPort",
+    "brokerPermission",
+    "skipDamagedRecords",
+    "minInSyncReplicas",
+];
+
+pub(super) fn is_local_key(name: &str) -> bool {
+    LOCAL_KEYS.contains(&name)
+}
+
+/// The declared name of a key that a catalog can set for all brokers.
+///
+/// # Errors
+/// Why it is no such key.
+pub fn cluster_key(name: &str) -> Result<&'static str, String> {
+    let key = find_key::<BrokerConfig>(name)
+        .ok_or_else(|| UpdateError::Unknown(name.to_owned()).to_string())?;
+    if let Some(reason) = key.ignored {
+        return Err(format!("{name} has no effect here: {reason}"));
+    }
+    if !key.mutable {
+        return Err(format!(
+            "{name} cannot be changed at run time: give it to each broker at its start"
+        ));
+    }
+    if is_local_key(key.name) {
+        return Err(format!(
+            "{name} belongs to one machine or its set, and not to the cluster: use `mqadmin broker alter HOST:PORT --set {name}=…`"
+        ));
+    }
+    Ok(key.name)
+}
+
+impl BrokerConfig {
+    pub(crate) fn is_black_listed(&self, key: &str) -> bool {
+        let mut listed = BLACK_LIST
+            .into_iter()
+            .chain(self.broker.config_black_list.split(';'));
+        listed.any(|listed| listed.trim() == key)
+    }
+
+    /// Refuses a key or a value that this broker does not take from a catalog.
+    pub(crate) fn check_cluster_key(&self, key: &str, value: &str) -> Result<(), String> {
+        let key = cluster_key(key)?;
+        if self.is_black_listed(key) {
+            return Err(format!("{key} is in this broker's configBlackList"));
+        }
+        match self.clone().set(key, value, Reading::RunTime) {
+            Ok(_) => Ok(()),
+            Err(expected) => Err(format!("{key}={value} is wrong: expected {expected}")),
+        }
+    }
+
+    pub(crate) fn value_of(&self, name: &str) -> Option<String> {
+        let mut found = None;
+        self.show(&mut |key, value| {
+            if key.name == name {
+                found = value;
+            }
+        });
+        found
+    }
+
+    /// `None` if the value is wrong.
+    pub(super) fn with_value(&self, key: &str, value: &str) -> Option<Self> {
+        let mut changed = self.clone();
+        changed.set(key, value, Reading::Start).ok()?;
+        Some(changed)
+    }
+
+    /// Whether a key has this value, however it is spelt.
+    pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
+        self.with_value(key, value)
+            .is_some_and(|changed| changed.value_of(key) == self.value_of(key))
+    }
+}

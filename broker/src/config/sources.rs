@@ -1,0 +1,258 @@
+//! Puts the sources of a broker's keys in order, for `mqbroker`, `minimq` and nodes. The cluster's keys come on top when the store is
+//! open (`catalog/key_overlay.rs`).
+
+use std::path::{Path, PathBuf};
+
+use minimq_common::config::{Config, ConfigError, Given, Origin, Sources, Warning, find_key};
+
+use super::BrokerConfig;
+use super::by_name::is_local_key;
+use super::upgrade::{self, IgnoredKeys};
+
+/// Below the store: the keys that requests have changed.
+const ALTERED_FILE: &str = "config/broker.properties";
+
+/// The program that runs a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// `mqbroker`.
+    Broker,
+    /// `minimq`, or an embedded cluster.
+    Cluster,
+    /// `minimq node`.
+    Node,
+}
+
+/// A later layer overrides an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Layer {
+    Preset,
+    /// Left in the store by a run without `-c`, while changes go to the file of `-c` now.
+    FormerlyAltered,
+    File,
+    Altered,
+    Environment,
+    CommandLine,
+    Fixed,
+}
+
+#[derive(Clone)]
+struct Assignment {
+    layer: Layer,
+    given: Given,
+}
+
+/// All that decides the keys of a broker.
+pub struct BrokerSources<'a> {
+    /// Who runs the broker.
+    pub program: Program,
+    /// The program's own defaults.
+    pub presets: Vec<(String, String)>,
+    /// The user's file, environment and command line.
+    pub user: Sources,
+    /// The keys that no source overrides.
+    pub fixed: Vec<(String, String)>,
+    /// For a key and value that the program does not take from a file or a variable: why, and what to use instead.
+    pub objection: &'a dyn Fn(&str, &str) -> Option<&'static str>,
+}
+
+/// What loading may do with the files of the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreAccess {
+    /// The store's folder is not chosen yet.
+    None,
+    /// For a check or a listing.
+    Read,
+    /// For a broker that is about to open its store.
+    Write,
+}
+
+impl BrokerSources<'_> {
+    /// Reads all sources. The configuration's warnings name each key that is not obeyed.
+    ///
+    /// # Errors
+    /// A file cannot be read, or a value is wrong.
+    pub fn load(&self, access: StoreAccess) -> Result<Config<BrokerConfig>, ConfigError> {
+        let mut warnings = Vec::new();
+        let mut assignments = self.assignments(&mut warnings)?;
+        let root = self.baseline(&assignments)?.store.store_path_root_dir;
+        let mut ignored = IgnoredKeys::default();
+        if access != StoreAccess::None {
+            assignments.extend(self.altered_keys(&root, &mut warnings)?);
+            ignored = IgnoredKeys::open(&root)?;
+        }
+        assignments.sort_by_key(|assignment| assignment.layer);
+
+        let baseline = self.baseline(&assignments)?;
+        let mut rejected = Vec::new();
+        assignments.retain(|assignment| {
+            let reason = self.rejection(assignment, &baseline, &mut ignored);
+            rejected.extend(reason.map(|reason| (assignment.given.clone(), reason)));
+            reason.is_none()
+        });
+        rejected.extend(conflicts_with_altered_keys(&assignments));
+
+        let mut config = resolve(&self.user, assignments.iter(), warnings)?;
+        for (Given { key, value, origin }, reason) in rejected {
+            if !config.get().has_value(&key, &value) {
+                config.add_warning(Warning::Literal {
+                    origin,
+                    key,
+                    reason,
+                });
+            }
+        }
+        config.store_in(
+            self.writable_file()
+                .unwrap_or_else(|| root.join(ALTERED_FILE)),
+        );
+        if access == StoreAccess::Write && config.get().check().is_ok() {
+            ignored.save_if_new(&root);
+        }
+        Ok(config)
+    }
+
+    /// As in RocketMQ, `mqbroker` writes changes into the file of `-c`.
+    fn writable_file(&self) -> Option<PathBuf> {
+        self.user
+            .file()
+            .filter(|_| self.program == Program::Broker)
+            .map(PathBuf::from)
+    }
+
+    fn assignments(&self, warnings: &mut Vec<Warning>) -> Result<Vec<Assignment>, ConfigError> {
+        let of_program = |layer, (key, value): &(String, String)| {
+            Assignment::new(
+                layer,
+                Given {
+                    key: key.clone(),
+                    value: value.clone(),
+                    origin: Origin::Default,
+                },
+            )
+        };
+        let of_user = self
+            .user
+            .given::<BrokerConfig>(warnings)?
+            .into_iter()
+            .map(|given| {
+                let layer = match given.origin {
+                    Origin::File(..) => Layer::File,
+                    Origin::Environment(_) => Layer::Environment,
+                    _ => Layer::CommandLine,
+                };
+                Assignment::new(layer, given)
+            });
+        let presets = self
+            .presets
+            .iter()
+            .map(|pair| of_program(Layer::Preset, pair));
+        let fixed = self.fixed.iter().map(|pair| of_program(Layer::Fixed, pair));
+        Ok(presets.chain(of_user).chain(fixed).collect())
+    }
+
+    fn altered_keys(
+        &self,
+        root: &Path,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Vec<Assignment>, ConfigError> {
+        let layer = match self.writable_file() {
+            Some(_) => Layer::FormerlyAltered,
+            None => Layer::Altered,
+        };
+        let file = Some(root.join(ALTERED_FILE)).filter(|path| path.exists());
+        let stored = Sources::default()
+            .with_file(file)
+            .given::<BrokerConfig>(warnings)?;
+        Ok(stored
+            .into_iter()
+            .map(|given| Assignment::new(layer, given))
+            .collect())
+    }
+
+    /// Whether releases up to 0.1.5 obey an assignment too. A store may have run for years beside any other.
+    fn is_read_by_all_releases(&self, Assignment { layer, given }: &Assignment) -> bool {
+        match layer {
+            Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
+            Layer::File => self.presets.iter().all(|(key, _)| *key != given.key),
+            Layer::FormerlyAltered | Layer::Altered => self.program == Program::Node,
+            Layer::Environment => self.program == Program::Broker,
+        }
+    }
+
+    /// The keys as all releases read them. Only these say where the store is.
+    fn baseline(&self, assignments: &[Assignment]) -> Result<BrokerConfig, ConfigError> {
+        let read = assignments
+            .iter()
+            .filter(|assignment| self.is_read_by_all_releases(assignment));
+        Ok(BrokerConfig::clone(
+            &resolve(&Sources::default(), read, Vec::new())?.get(),
+        ))
+    }
+
+    /// Why an assignment does not count.
+    fn rejection(
+        &self,
+        assignment: &Assignment,
+        baseline: &BrokerConfig,
+        ignored: &mut IgnoredKeys,
+    ) -> Option<&'static str> {
+        let Given { key, value, .. } = &assignment.given;
+        let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
+        // In a container, the advertised port is the host's, and the broker has to go on listening on its own.
+        if is_altered && ["listenPort", "storePathRootDir"].contains(&key.as_str()) {
+            return Some("it has no effect in this file: give it at the start, or remove the line");
+        }
+        if self.is_read_by_all_releases(assignment) {
+            // The folder of `minimq` may have become a node.
+            return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
+        }
+        if let Some(objection) = (self.objection)(key, value) {
+            return Some(objection);
+        }
+        if ignored.is_upgrade()
+            && (upgrade::endangers_messages(baseline, key, value)
+                || is_altered && is_local_key(key))
+        {
+            ignored.add(key, value);
+        }
+        ignored.contains(key, value).then_some(upgrade::REASON)
+    }
+}
+
+impl Assignment {
+    fn new(layer: Layer, mut given: Given) -> Self {
+        if let Some(declared) = find_key::<BrokerConfig>(&given.key) {
+            declared.name.clone_into(&mut given.key);
+        }
+        Self { layer, given }
+    }
+}
+
+fn resolve<'a>(
+    sources: &Sources,
+    assignments: impl Iterator<Item = &'a Assignment>,
+    warnings: Vec<Warning>,
+) -> Result<Config<BrokerConfig>, ConfigError> {
+    let given = assignments.map(|assignment| assignment.given.clone());
+    Config::load_given(sources, given.collect(), warnings)
+}
+
+/// Whoever starts a broker does not see its altered keys, so the start names the losing side of a conflict with them.
+fn conflicts_with_altered_keys(
+    assignments: &[Assignment],
+) -> impl Iterator<Item = (Given, &'static str)> {
+    assignments.iter().filter_map(|loser| {
+        let winner = assignments.iter().rfind(|other| other.given.key == loser.given.key)?;
+        let reason = match (loser.layer, winner.layer) {
+            (Layer::File, Layer::Altered) => {
+                "it has no effect, because `mqadmin broker alter` has changed the key: remove it from config/broker.properties in the store"
+            }
+            (Layer::Altered | Layer::FormerlyAltered, above) if above != loser.layer => {
+                "this change has no effect, because an option, a variable or the file of -c sets the key too: remove one of the two"
+            }
+            _ => return None,
+        };
+        Some((loser.given.clone(), reason))
+    })
+}

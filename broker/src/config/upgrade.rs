@@ -1,0 +1,139 @@
+//! Releases up to 0.1.5 ignore some sources of keys. A value that has lain there unnoticed must not cost messages at the upgrade, so
+//! the first start lists such values in the store, and they stay ignored.
+
+use std::path::Path;
+
+use minimq_common::atomic_file::{self, AtomicFileError};
+use minimq_common::config::{ConfigError, Sources};
+use minimq_common::properties_file::{PropertiesFile, append_pair};
+
+use super::{BrokerConfig, FlushDiskType, WhenDiskFull};
+
+const FILE: &str = "config/ignored.properties";
+const HEAD: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
+/// A store has this file once a broker has opened it. A store that is just restored has none.
+const LOCK_FILE: &str = "lock";
+
+pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost messages. If you \
+    want it, remove its line from config/ignored.properties in the store, or use --set";
+
+/// With another value of these keys, messages or users are looked for elsewhere, or their files are read differently.
+const LAYOUT_KEYS: [&str; 14] = [
+    "archiveLocation",
+    "authConfigPath",
+    "brokerClusterName",
+    "brokerId",
+    "brokerName",
+    "brokerRole",
+    "mappedFileSizeCommitLog",
+    "mappedFileSizeConsumeQueue",
+    "mappedFileSizeConsumeQueueExt",
+    "maxHashSlotNum",
+    "maxIndexNum",
+    "messageDelayLevel",
+    "readOnlyCommitLogStorePaths",
+    "storePathCommitLog",
+];
+
+/// Whether a value would move the store that has run with `old`, or keep its messages less long or less safely.
+pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> bool {
+    // The start refuses a wrong value by name.
+    let Some(new) = old
+        .with_value(key, value)
+        .filter(|_| !old.has_value(key, value))
+    else {
+        return false;
+    };
+    LAYOUT_KEYS.contains(&key)
+        || new.store.file_reserved_time < old.store.file_reserved_time
+        || new.archive.dead_letter_hours < old.archive.dead_letter_hours
+        || new.archive.grace_ms < old.archive.grace_ms
+        || new.disk_space_clean_forcibly_ratio < old.disk_space_clean_forcibly_ratio
+        || new.store.min_in_sync_replicas < old.store.min_in_sync_replicas
+        || new.store.clean_file_forcibly_enable && !old.store.clean_file_forcibly_enable
+        || new.store.skip_damaged_records && !old.store.skip_damaged_records
+        || key == "archiveWhenDiskFull" && new.archive.when_disk_full == WhenDiskFull::Drop
+        || key == "flushDiskType" && new.store.flush_disk_type == FlushDiskType::AsyncFlush
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum StoreState {
+    #[default]
+    New,
+    OfEarlierRelease,
+    HasList,
+}
+
+/// The content of [`FILE`]. A key may have several values, from several sources.
+#[derive(Default)]
+pub(crate) struct IgnoredKeys {
+    store: StoreState,
+    pairs: Vec<(String, String)>,
+}
+
+impl IgnoredKeys {
+    pub(super) fn open(root: &Path) -> Result<Self, ConfigError> {
+        let file = Some(root.join(FILE)).filter(|path| path.exists());
+        let store = match file {
+            Some(_) => StoreState::HasList,
+            None if root.join(LOCK_FILE).exists() => StoreState::OfEarlierRelease,
+            None => StoreState::New,
+        };
+        let mut ignored = Self {
+            store,
+            pairs: Vec::new(),
+        };
+        for line in Sources::default()
+            .with_file(file)
+            .given::<BrokerConfig>(&mut Vec::new())?
+        {
+            ignored.add(&line.key, &line.value);
+        }
+        Ok(ignored)
+    }
+
+    pub(super) fn is_upgrade(&self) -> bool {
+        self.store == StoreState::OfEarlierRelease
+    }
+
+    pub(super) fn add(&mut self, key: &str, value: &str) {
+        if !self.contains(key, value) {
+            self.pairs.push((key.to_owned(), value.trim().to_owned()));
+        }
+    }
+
+    pub(super) fn contains(&self, key: &str, value: &str) -> bool {
+        self.pairs
+            .iter()
+            .any(|(listed_key, listed_value)| listed_key == key && listed_value == value.trim())
+    }
+
+    pub(super) fn save_if_new(&self, root: &Path) {
+        if self.store != StoreState::HasList {
+            // A broker has to start on a full disk. Without the file, the next start is as careful as at an upgrade.
+            let _ = self.save(root);
+        }
+    }
+
+    /// Takes the values off the list that a request has just set, so that they count at the next start too.
+    pub(crate) fn release(config: &BrokerConfig, requested: &PropertiesFile) -> Result<(), String> {
+        let root = &config.store.store_path_root_dir;
+        let mut ignored = Self::open(root).map_err(|error| error.to_string())?;
+        let listed = ignored.pairs.len();
+        ignored
+            .pairs
+            .retain(|(key, value)| requested.get(key).is_none() || !config.has_value(key, value));
+        if ignored.pairs.len() < listed {
+            ignored.save(root).map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    fn save(&self, root: &Path) -> Result<(), AtomicFileError> {
+        let mut text = HEAD.to_owned();
+        for (key, value) in &self.pairs {
+            append_pair(&mut text, key, value);
+        }
+        atomic_file::write_with_backup(&root.join(FILE), text.as_bytes())
+    }
+}

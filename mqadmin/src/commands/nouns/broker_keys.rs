@@ -1,0 +1,261 @@
+//! The keys of brokers: `broker alter`, `cluster alter`, and their part of `broker describe`.
+
+use std::collections::BTreeMap;
+
+use minimq_broker::internal::cluster_key;
+use minimq_client::internal::{key_origins, set_cluster_key};
+use serde_json::json;
+
+use super::differences::compared;
+use super::settings::Setting;
+use crate::columns::same;
+use crate::command::Outcome;
+use crate::commands::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::operations::catalog::applied::{Applied, Subject, confirm};
+use crate::operations::shorter_time;
+use crate::queries::answers::is_foreign;
+use crate::queries::pairs;
+use crate::queries::settings::Settings;
+use crate::queries::topics::TIME_KEYS;
+use crate::question;
+use crate::report::Report;
+use crate::target::Target;
+use crate::topology::CatalogView;
+
+/// Which keys the text of `broker describe` lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listing {
+    All,
+    Changed,
+}
+
+/// The settings of a broker, and the origins of those that are not defaults. RocketMQ and earlier releases report no origins.
+pub(super) async fn describe(
+    cx: &Context,
+    target: &Target,
+    listing: Listing,
+) -> Result<(Report, Option<BTreeMap<String, String>>), Failure> {
+    let brokers = target.members(cx).await?;
+    let (configs, _) = cx
+        .each(&brokers, |addr| cx.admin.broker_config(addr))
+        .await?;
+    let [(addr, text)] = &configs[..] else {
+        return Ok((config_report(configs, &[]), None));
+    };
+    let values = pairs(text);
+    let origins = key_origins(&cx.admin, addr)
+        .await?
+        .map(|answer| answer.origins);
+    let mut report = config_report(configs, &[]);
+    if let Some(origins) = origins.as_ref().filter(|_| listing == Listing::Changed) {
+        let row = |(key, origin): (&String, &String)| {
+            [
+                key.clone(),
+                values.get(key).cloned().unwrap_or_default(),
+                origin.clone(),
+            ]
+        };
+        report = Report::default()
+            .columns(
+                &Vec::from_iter(origins.iter().map(row)),
+                &[
+                    ("#Key", "key", |[key, _, _]| same(&**key)),
+                    ("#Value", "value", |[_, value, _]| same(&**value)),
+                    ("#From", "from", |[_, _, origin]| same(&**origin)),
+                ],
+            )
+            .line("The other keys have their defaults; --all lists them.")
+            .with_json(report.json().clone());
+    }
+    Ok((report, origins))
+}
+
+pub(super) async fn alter_broker(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
+    let report = alter_locally(cx, target, settings).await?;
+    Ok(report.line("This change is local: other members, a replacement and a restored store do not get it. With a catalog, `mqadmin cluster alter` covers them."))
+}
+
+pub(super) async fn alter_cluster(
+    cx: &Context,
+    target: &Target,
+    settings: &[Setting],
+    unset: &[String],
+) -> Outcome {
+    let obstacle = match target.catalog(cx).await? {
+        None => "no master follows a catalog. Repeat the command after `mqadmin cluster init` or `minimq --catalog`"
+            .to_owned(),
+        Some(catalog) => match outdated_broker(cx, &catalog).await? {
+            Some(addr) => format!(
+                "{addr} takes no keys from the catalog. Repeat the command when all brokers run mini-MQ 0.1.6 or later"
+            ),
+            None => return alter_catalog(cx, target, &catalog, settings, unset).await,
+        },
+    };
+    if !unset.is_empty() {
+        return Err(Failure::Refused(format!(
+            "--unset is not possible, because {obstacle}"
+        )));
+    }
+    let report = alter_locally(cx, target, settings).await?;
+    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because {obstacle}.")))
+}
+
+/// A running broker whose release would not obey a key in the catalog.
+async fn outdated_broker<'c>(
+    cx: &Context,
+    catalog: &'c CatalogView,
+) -> Result<Option<&'c String>, Failure> {
+    let brokers = Vec::from_iter(catalog.sets.values().flat_map(|set| set.brokers.values()));
+    let answers = cx
+        .all(&brokers, |addr| cx.admin.catalog_standing(addr))
+        .await;
+    for (addr, answer) in brokers.into_iter().zip(answers) {
+        match answer {
+            Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
+            Err(error) if is_foreign(&error) => return Ok(Some(addr)),
+            Err(error) if *addr == catalog.proposer => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+async fn alter_catalog(
+    cx: &Context,
+    target: &Target,
+    catalog: &CatalogView,
+    settings: &[Setting],
+    unset: &[String],
+) -> Outcome {
+    if let Some(Setting { key, .. }) = settings.iter().find(|setting| unset.contains(&setting.key))
+    {
+        return Err(Failure::Usage(format!(
+            "{key} is given to both --set and --unset"
+        )));
+    }
+    let new_values = settings
+        .iter()
+        .map(|Setting { key, value }| (key, Some(value)));
+    let changes = new_values.chain(unset.iter().map(|key| (key, None)));
+    let report = change_each(cx, target, changes, async |key, value| {
+        if TIME_KEYS.contains(&key.as_str()) {
+            confirm_time(cx, catalog, key, value).await?;
+        }
+        set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
+        let subject = Subject::BrokerKey(cluster_key(key).unwrap_or(key));
+        let Applied {
+            brokers: masters,
+            missing,
+        } = confirm(cx, catalog, subject).await;
+        let sets = catalog
+            .sets
+            .values()
+            .filter(|set| set.master().is_some_and(|master| masters.contains(master)));
+        let brokers = Vec::from_iter(sets.flat_map(|set| set.brokers.values()));
+        Ok(Report::new(
+            json!({ "key": key, "value": value.cloned().unwrap_or_default(), "brokers": brokers }),
+        )
+        .lines(
+            brokers
+                .iter()
+                .map(|addr| format!("update broker config success, {addr}")),
+        )
+        .missing(missing))
+    });
+    Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
+}
+
+async fn confirm_time(
+    cx: &Context,
+    catalog: &CatalogView,
+    key: &str,
+    hours: Option<&String>,
+) -> Result<(), Failure> {
+    match hours {
+        Some(hours) => {
+            let masters = Vec::from_iter(
+                catalog
+                    .sets
+                    .values()
+                    .filter_map(|set| set.master().cloned()),
+            );
+            let settings = BTreeMap::from([(key.to_owned(), hours.clone())]);
+            shorter_time::confirm(cx, &masters, |addr| {
+                cx.admin.preview_settings(addr, &settings)
+            })
+            .await
+        }
+        None if question::is_wanted(&cx.common) => question::ask(&format!(
+            "Each broker goes back to its own {key}, which may be shorter"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Each broker stores the keys on its own disk. A cluster includes its slaves.
+async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
+    // Before the change, which may give the brokers other addresses in routes.
+    let brokers = target.members(&cx.fresh()).await?;
+    let changes = settings.iter().map(|Setting { key, value }| (key, value));
+    let report = change_each(cx, target, changes, async |key, value| {
+        let args = UpdateBrokerConfigArgs {
+            target: target.clone(),
+            key: key.clone(),
+            value: value.clone(),
+            update_all_broker: target.cluster.is_some(),
+        };
+        update_config(cx, &args).await
+    });
+    let mut report = report.await?;
+    for (addr, answer) in brokers
+        .iter()
+        .zip(cx.all(&brokers, |addr| key_origins(&cx.admin, addr)).await)
+    {
+        for (key, origin) in answer
+            .ok()
+            .flatten()
+            .unwrap_or_default()
+            .overridden_at_start
+        {
+            if settings.iter().any(|setting| setting.key == key) {
+                report = report.line(format!("A restart of {addr} undoes this change of {key}, unless you remove the key from its {origin}."));
+            }
+        }
+    }
+    Ok(report)
+}
+
+/// Changes one key after the other, and reports the old and new values.
+async fn change_each<'k, V>(
+    cx: &Context,
+    target: &Target,
+    changes: impl Iterator<Item = (&'k String, V)>,
+    change: impl AsyncFn(&String, V) -> Outcome,
+) -> Outcome {
+    let mut report = Report::new(json!({}));
+    for (index, (key, value)) in changes.enumerate() {
+        let read = async |cx: &Context| settings_of(cx, target).await;
+        report = match compared(cx, std::slice::from_ref(key), read, change(key, value)).await {
+            Ok(done) => report.section(key, done),
+            Err(failure) if index == 0 => return Err(failure),
+            Err(failure) => report.partly(format!("{key} is not changed: {}", failure.describe())),
+        };
+    }
+    Ok(report)
+}
+
+async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Failure> {
+    let members = target.members(cx).await?;
+    let (configs, _) = cx
+        .each(&members, |addr| cx.admin.broker_config(addr))
+        .await?;
+    let settings = |text: &str| {
+        pairs(text)
+            .into_iter()
+            .map(|(key, value)| (key, value.into()))
+            .collect()
+    };
+    Ok(configs.iter().map(|(_, text)| settings(text)).collect())
+}

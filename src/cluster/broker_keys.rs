@@ -1,0 +1,149 @@
+//! What a cluster adds to the user's keys of each broker.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use minimq_broker::BrokerConfig;
+use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
+use minimq_common::config::Config;
+use minimq_remoting::address::own_ip;
+
+use super::security::{Settings, setting};
+use super::{ClusterBuilder, ClusterError, Ports, broker_name};
+use crate::data::{ARCHIVE_FOLDER, Data};
+
+/// One of the cluster's brokers.
+pub(super) struct BrokerPlan<'a> {
+    /// The cluster's data folder.
+    pub(super) folder: &'a Path,
+    /// Masters come first, then the first slave of each, and so on.
+    pub(super) index: usize,
+    pub(super) name_servers: String,
+    pub(super) metrics_port: u16,
+}
+
+impl<'a> BrokerPlan<'a> {
+    /// The first broker, before the name servers have ports.
+    pub(super) fn first(folder: &'a Path) -> Self {
+        Self {
+            folder,
+            index: 0,
+            name_servers: String::new(),
+            metrics_port: 0,
+        }
+    }
+}
+
+impl ClusterBuilder {
+    /// The keys from which those of the log and of the other roles follow.
+    pub(crate) fn first_broker_config(&self) -> Result<Config<BrokerConfig>, ClusterError> {
+        match &self.data {
+            Data::Folder(folder) => {
+                self.broker_config(&BrokerPlan::first(folder), StoreAccess::Read)
+            }
+            Data::Temporary => {
+                self.broker_config(&BrokerPlan::first(Path::new("")), StoreAccess::None)
+            }
+        }
+    }
+
+    pub(super) fn broker_config(
+        &self,
+        plan: &BrokerPlan<'_>,
+        access: StoreAccess,
+    ) -> Result<Config<BrokerConfig>, ClusterError> {
+        let sources = BrokerSources {
+            program: Program::Cluster,
+            presets: self.presets(plan),
+            user: self.sources.clone(),
+            fixed: match plan.index / self.brokers {
+                0 => Vec::new(),
+                id if self.elects_masters() => vec![setting("brokerId", id)],
+                id => vec![setting("brokerRole", "SLAVE"), setting("brokerId", id)],
+            },
+            objection: &|key, value| self.objection(key, value),
+        };
+        Ok(sources.load(access)?)
+    }
+
+    /// The address that clients use.
+    pub(super) fn advertised_host(&self) -> IpAddr {
+        match self.host.is_unspecified() {
+            true => own_ip(),
+            false => self.host,
+        }
+    }
+
+    fn presets(&self, plan: &BrokerPlan<'_>) -> Settings {
+        let name = broker_name(plan.index % self.brokers);
+        let root = match plan.index / self.brokers {
+            0 => plan.folder.join(&name),
+            id => plan.folder.join(format!("{name}-slave-{id}")),
+        };
+        let role = if self.replicas > 1 {
+            "SYNC_MASTER"
+        } else {
+            "ASYNC_MASTER"
+        };
+        vec![
+            setting("brokerName", name),
+            setting("namesrvAddr", &plan.name_servers),
+            setting("bindAddress", self.host),
+            setting("brokerIP1", self.advertised_host()),
+            setting("listenPort", self.ports.broker(plan.index)),
+            setting("grpcServerPort", self.ports.proxy()),
+            setting("storePathRootDir", root.display()),
+            setting(
+                "archiveLocation",
+                plan.folder.join(ARCHIVE_FOLDER).display(),
+            ),
+            setting("mappedFileSizeCommitLog", self.segment_size()),
+            setting("traceTopicEnable", true),
+            setting("metricsPromExporterPort", plan.metrics_port),
+            // A development machine's disk may be nearly full. So the cluster ignores the percentage in use, and only
+            // requires a minimum of free space at its start.
+            setting("diskSpaceWarningLevelRatio", 100),
+            setting("diskSpaceCleanForciblyRatio", 100),
+            setting("brokerRole", role),
+            setting("enableControllerMode", self.elects_masters()),
+            setting("logLevel", "warn"),
+        ]
+    }
+
+    /// A file or a variable is often meant for a separate broker. It must not lead this cluster to that broker's store or name servers.
+    fn objection(&self, key: &str, value: &str) -> Option<&'static str> {
+        let is_loopback = |host: &str| {
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+        Some(match key {
+            "namesrvAddr" => "it has no effect, because minimq runs its own name servers",
+            "bindAddress" => "it has no effect: use --host",
+            "storePathRootDir" | "storePathCommitLog" => {
+                "it has no effect: choose the folder with --data"
+            }
+            "archiveLocation" if self.data == Data::Temporary => {
+                "it has no effect with a temporary folder: use --data"
+            }
+            "brokerRole" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {
+                "it has no effect: use --replicas and --name-servers"
+            }
+            "brokerIP1" if self.host.is_loopback() && !is_loopback(value.trim()) => {
+                "it has no effect while the cluster listens on loopback only: add --host 0.0.0.0"
+            }
+            "listenPort" | "grpcServerPort" | "metricsPromExporterPort"
+                if self.ports != Ports::Usual =>
+            {
+                "it has no effect, because --port chooses the ports"
+            }
+            "listenPort" | "metricsPromExporterPort" | "authConfigPath"
+                if self.brokers * self.replicas > 1 =>
+            {
+                "it has no effect, because each of several brokers needs a value of its own"
+            }
+            "brokerName" if self.brokers > 1 => {
+                "it has no effect, because each of several sets needs a name of its own"
+            }
+            _ => return None,
+        })
+    }
+}
