@@ -192,7 +192,6 @@ impl Replication {
                 if let Some(agreed) = agreed_in(header)
                     && self.check_users_for(&agreed)
                 {
-                    self.yield_if_disk_hangs(&agreed);
                     self.role.post(Event::Agreed(agreed));
                 }
                 Reply::Taken
@@ -213,18 +212,6 @@ impl Replication {
         };
         logged.replies.insert(server, reply);
         self.note_election_trouble(logged);
-    }
-
-    /// [`Event::Agreed`] waits until its epoch is on disk. Meanwhile a replaced master would neither forward requests nor be in the routes.
-    fn yield_if_disk_hangs(&self, agreed: &Agreed) {
-        if let Some((id, master)) = agreed.master.clone()
-            && id != self.identity.id
-            && !self.config.get().is_slave()
-            && self.disk_hangs()
-        {
-            let epoch = agreed.epoch;
-            self.role.post(Event::Replaced { epoch, id, master });
-        }
     }
 
     fn note_election_trouble(&self, logged: &mut Logged) {

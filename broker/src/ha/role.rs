@@ -232,6 +232,15 @@ impl Machine {
         (self.is_news(agreed) && agreed.epoch > self.term).then_some(agreed.epoch)
     }
 
+    /// The event that demotes this master, if the name servers have elected another broker since.
+    pub(super) fn replacement(&self, agreed: &Agreed) -> Option<Event> {
+        let epoch = self
+            .unsaved_epoch(agreed)
+            .filter(|_| self.is_master() && !self.is_own(agreed))?;
+        let (id, master) = agreed.master.clone()?;
+        Some(Event::Replaced { epoch, id, master })
+    }
+
     fn is_master(&self) -> bool {
         matches!(
             self.phase,

@@ -243,6 +243,11 @@ impl Replication {
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.changing.lock().await;
         if let Event::Agreed(agreed) = &event {
+            // Before the epoch is saved: a replaced master has to forward requests even if its disk hangs or is full.
+            let replacement = self.role.machine.lock().replacement(agreed);
+            if let Some(replacement) = replacement {
+                self.apply_event(replacement).await?;
+            }
             let epochs = self.store.log_store().epochs();
             let is_intact =
                 epochs.is_none_or(|own| own.intact) && self.log.why_unrepaired().is_none();
@@ -256,6 +261,10 @@ impl Replication {
                 })?;
             }
         }
+        self.apply_event(event).await
+    }
+
+    async fn apply_event(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let mut next = Some(event);
         while let Some(event) = next.take() {
             let actions = self
