@@ -276,9 +276,8 @@ impl Network {
                 code: response::SYSTEM_ERROR,
                 remark: refused.to_string(),
             })?;
-        // What was agreed on another store with this brokerId does not concern this one.
-        let is_other = known_store.is_some_and(|store| store != report.store_id);
-        let set = if is_other { BrokerSet::default() } else { set };
+        let may_act = self.heard.may_act_on(report, &set);
+        let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
         Ok(ReportMemberResponse {

@@ -174,6 +174,7 @@ impl Consensus {
         let is_wanted = brokers.steps_down(&report, self.now_ms());
         let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
             && brokers.cannot_write(&report, &set, self.now_ms());
+        let may_act = brokers.may_act_on(&report, &set);
         drop(brokers);
         let leader = self.leader();
         let leads = leader == Some(self.id);
@@ -187,12 +188,7 @@ impl Consensus {
                 report.broker_addr
             );
         }
-        // What was agreed on another store with this brokerId does not concern this one.
-        let is_other = agreed.is_some_and(|store| store != report.store_id);
-        let set = match is_other {
-            true => BrokerSet::default(),
-            false => set,
-        };
+        let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
         let done = if leads {

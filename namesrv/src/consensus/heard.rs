@@ -165,6 +165,8 @@ impl Brokers {
         }
         let rival = same.and_then(|broker| broker.rival).and(Some(Rival::Twin));
         let condition = same.map(|broker| broker.condition).unwrap_or_default();
+        // A store that has returned from a snapshot has forgotten its last epochs.
+        let known_epoch = same.map_or(0, |broker| broker.heard.newest_epoch);
         if before.is_none() && self.len() >= MAX_MEMBERS {
             self.forget_silent(now);
             if self.len() >= MAX_MEMBERS {
@@ -182,7 +184,7 @@ impl Brokers {
                 at_ms: now,
                 store: report.store_id.to_owned(),
                 epoch: report.epoch,
-                newest_epoch: report.newest_epoch.max(report.epoch),
+                newest_epoch: report.newest_epoch.max(report.epoch).max(known_epoch),
                 log_epoch: report.log_epoch,
                 log_end: report.log_end,
                 intact: report.intact,
@@ -208,6 +210,24 @@ impl Brokers {
             .or_default()
             .insert(id, broker);
         Ok(())
+    }
+
+    /// Whether the sender of the report just heard may act on what is agreed for its set.
+    pub fn may_act_on(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
+        let id = report.broker_id;
+        let is_other_store = set
+            .members
+            .get(&id)
+            .is_some_and(|member| member.store != report.store_id);
+        // Such a master would lead in its epoch a second time, with an old log. It has to wait for the next election.
+        let sender = self
+            .sets
+            .get(report.broker_name)
+            .and_then(|brokers| brokers.get(&id));
+        let has_forgotten_election = set.master == Some(id)
+            && report.newest_epoch < set.epoch
+            && sender.is_some_and(|sender| sender.heard.has_lost_role(set));
+        !is_other_store && !has_forgotten_election
     }
 
     /// Notes a report that was [`Refused::Twice`]. Returns whether its store only has to wait until the former one counts as lost.
