@@ -175,8 +175,9 @@ pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
     properties
 }
 
-/// Whether the log has a rollback below `log_end` for the transaction that began with the half message `first`.
-fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
+/// Whether the log has a rollback below `log_end` for the transaction of this half message.
+fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<bool, Refusal> {
+    let first = first_half(half);
     let unknown = |why: &str| {
         Refusal::error(format!(
             "The transaction has ended before, but it is not known how: {why}"
@@ -200,6 +201,9 @@ fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refus
         .filter_map(|record| MessageView::parse(record).ok());
     if records.any(|op| Origin::of(&op) == Some(Origin::Ends(first))) {
         Ok(true)
+    } else if half.physical_offset() < store.log().min_offset().get() {
+        // The rollback would follow the half message, and may have been deleted with it while this request waited.
+        Err(unknown("retention has deleted its records"))
     } else if is_complete {
         Ok(false)
     } else {
@@ -349,12 +353,11 @@ impl RepeatedEnd {
         transactions: &Transactions,
         permits: &Semaphore,
     ) -> Result<(), Refusal> {
-        let first = first_half(&self.half);
         let log_end = transactions.log.end();
         self.durability.wait(&transactions.log, log_end).await?;
         let _permit = permits.acquire().await;
-        let store = transactions.store.clone();
-        let is_rolled_back = in_thread(move || is_rolled_back(&store, first, log_end)).await??;
+        let (store, half) = (transactions.store.clone(), self.half.clone());
+        let is_rolled_back = in_thread(move || is_rolled_back(&store, &half, log_end)).await??;
         let why = match (self.commit, is_rolled_back) {
             (true, false) | (false, true) => return Ok(()),
             (true, true) => {
