@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_archive::Segment;
 use minimq_protocol::body::ArchiveAdoption;
+use minimq_store::PhysicalOffset;
 
 use crate::base::Refusal;
 use crate::state::{Tenure, asked_hours};
@@ -17,6 +19,7 @@ use super::{Archiver, SHORT_CALL};
 
 /// A note names at most so many abandoned segments, so that it stays a small object.
 const MAX_ABANDONED: usize = 10_000;
+const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Archiver {
     /// It is durable on return. After a failure it may be repeated.
@@ -24,7 +27,10 @@ impl Archiver {
         let place = self.place()?;
         let _turn = self.turn.lock().await;
         let mut notes = self.notes.lock().await;
+        let log_end = self.store.log().max_offset();
         self.confirm_leading().await?;
+        self.blocking(move |archiver| archiver.wait_until_readable(log_end))
+            .await?;
         self.blocking(|archiver| archiver.note_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
@@ -92,6 +98,17 @@ impl Archiver {
         self.show_failure(None);
         tracing::warn!(%place, adopted.added, adopted.dropped, adopted.lost_messages, "archive adopted on request");
         Ok(adopted)
+    }
+
+    /// A master that has just started hides the end of its log until a slave has it. Lost objects could not be uploaded again from
+    /// there, and their messages would be given up.
+    fn wait_until_readable(&self, end: PhysicalOffset) -> Result<(), Refusal> {
+        if self.store.dispatcher().wait_for(end, DISPATCH_TIMEOUT) && self.safe_end() >= end.get() {
+            return Ok(());
+        }
+        Err(Refusal::error(
+            "nothing is adopted: the newest messages still wait for the slaves or the disk, so try again",
+        ))
     }
 
     /// Shuts any other owner out. Returns the id for the journal.
