@@ -23,6 +23,24 @@ async fn a_replayed_letter_comes_again_and_may_become_a_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_letter_keeps_its_attempt_if_a_delivery_does_not_count() {
+    let scene = Scene::with(&[], &["a"]).await;
+    scene.group(r#""retryMaxTimes":0"#).await;
+    scene.done(scene.at(0, &[]).await[0].reject()).await;
+    assert_eq!(scene.dead_letters().await.len(), 1);
+    scene.replay("0..1").await;
+    scene.retries_arrive(1).await;
+    let again = scene.of("T", &[]).await;
+    scene
+        .done(again[0].change(1000).with_ext("suspend", "true"))
+        .await;
+    assert_eq!(texts(&scene.at(3_600_000, &[]).await), ["a1"]);
+    assert_eq!(texts(&scene.at(7_200_000, &[]).await), NONE);
+    assert_eq!(scene.dead_letters().await.len(), 2);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_is_stored_once_also_if_a_crash_loses_the_end_of_its_message() {
     let settings = ["brokerName=broker-a", FILES];
     let Scene { broker, time } = Scene::with(&settings[1..], &["a", "b"]).await;

@@ -110,7 +110,12 @@ impl Search<'_> {
     fn make_dead_letters(&mut self, id: QueueRef, messages: &mut Vec<MessageView>, run: Run) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        for message in messages.extract_if(.., |message| worker.parking(id, message).is_none()) {
+        // A replayed dead letter brings its old attempts along, and is still owed one that counts.
+        let is_exhausted = |message: &mut MessageView| {
+            i64::from(run.attempts) > message.reconsume_times().into()
+                && worker.parking(id, message).is_none()
+        };
+        for message in messages.extract_if(.., is_exhausted) {
             let offset = message.queue_offset();
             match worker.dead_letter(id, offset, run, &why) {
                 Ok(end) => self.clear_away(id, end),
