@@ -175,6 +175,7 @@ fn seeds_with_rare_crossings_pass() {
         1056,
         1396,
         1537,
+        1619,
         3382,
         3477,
         3557,
@@ -189,15 +190,17 @@ fn seeds_with_rare_crossings_pass() {
     .map(|seed| (seed, World::run as Course));
     let of_clusters = [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as Course));
     let of_stores = [134, 270, 1203].map(|seed| (seed, lone_store::run as Course));
-    let of_sets =
-        [192, 761, 867, 1093, 1642, 1818].map(|seed| (seed, World::run_with_damage as Course));
-    let of_sick_sets = [(212, sickness::run as Course), (612, rollback::run)];
+    let of_sets = [192, 752, 761, 867, 985, 1092, 1093, 1642, 1818]
+        .map(|seed| (seed, World::run_with_damage as Course));
+    let of_sick_sets = [212, 1538].map(|seed| (seed, sickness::run as Course));
+    let of_rollbacks = [612, 868, 1052, 1638].map(|seed| (seed, rollback::run as Course));
     for (seed, course) in [
         &of_brokers[..],
         &of_clusters,
         &of_stores,
         &of_sets,
         &of_sick_sets,
+        &of_rollbacks,
     ]
     .concat()
     {

@@ -5,7 +5,7 @@ mod episodes;
 use std::time::Duration;
 
 use minimq_store::Store;
-use minimq_store::internal::{RunningSync, sync_monitor};
+use minimq_store::internal::{RunningSync, sync_monitor, time_out_flush_waiters};
 
 use crate::base::boot_time;
 
@@ -16,6 +16,8 @@ use super::set::Set;
 use super::world::World;
 
 const FAULTS: [Fault; 5] = [slow_down, slow_down_all, hang, block_ports, mute];
+/// The default of `syncFlushTimeout`.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The syncs of one host's log. The simulated disk answers at once, so a flush starts only when its time has passed here.
 #[derive(Default)]
@@ -58,6 +60,10 @@ impl Syncs {
         if let Some(sync) = self.running.take_if(|sync| now - sync.start >= delay) {
             let time = now - sync.start;
             monitor.finish(sync, time);
+        }
+        // A simulated store has no thread that keeps this time limit.
+        if monitor.stall(now) >= FLUSH_TIMEOUT {
+            time_out_flush_waiters(store);
         }
         self.running.is_none()
     }

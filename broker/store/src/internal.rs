@@ -44,6 +44,11 @@ pub fn sync_monitor(store: &Store) -> &SyncMonitor {
     &store.log().syncs
 }
 
+/// For a store without threads: answers all that wait for a flush as if `syncFlushTimeout` were over.
+pub fn time_out_flush_waiters(store: &Store) {
+    store.log_store().time_out_flush_waiters();
+}
+
 /// Refuses producers while the disk hangs; `None` admits them again.
 pub fn set_disk_hung(store: &Store, refusal: Option<crate::Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);

@@ -105,6 +105,10 @@ impl LogStore {
         }
     }
 
+    pub(crate) fn time_out_flush_waiters(&self) {
+        self.flusher.abandon();
+    }
+
     pub(crate) fn appender(&self) -> &Appender {
         &self.appender
     }

@@ -27,6 +27,10 @@ use super::pulls::Reader;
 
 /// The group whose settings are changed and compared.
 const WATCHED: &str = "Watched";
+/// The default of `catalogWaitMillis`.
+const CATALOG_WAIT_MS: i64 = 10_000;
+/// An offset that no queue reaches.
+pub(super) const BEYOND_THE_END: i64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Notes {
@@ -34,6 +38,8 @@ pub(super) struct Notes {
     pub(super) write_queues: BTreeMap<&'static str, BTreeSet<i32>>,
     /// An operator stops the consumers that pull from a topic before deleting it.
     pub(super) deletion: Arc<RwLock<()>>,
+    /// The latest time at which the group that is deleted may have lost its offsets.
+    pub(super) group_deleted_ms: i64,
     /// The values that each setting may have: the last acknowledged one, and later ones that were not refused.
     settings: BTreeMap<&'static str, Vec<i64>>,
 }
@@ -125,8 +131,9 @@ impl Client {
             "the removal of {reach:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
-        // The slave that has forwarded it may fail before its master gets the request.
+        // The slave that has forwarded it may fail before its master gets the request. A new master holds it until it has the catalog.
         let late_ms = match outcome {
+            Outcome::Unknown if is_forwarded && self.scenario.has_catalog => CATALOG_WAIT_MS,
             Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
             _ => 0,
         };
@@ -246,11 +253,10 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
             clean_offset: None,
         };
         client.note(format!("{header:?}"));
-        return client
-            .ask(request::DELETE_SUBSCRIPTIONGROUP, &header)
-            .await
-            .ok()
-            .map(drop);
+        client.model.get().notes.operators.group_deleted_ms = i64::MAX;
+        let answer = client.ask(request::DELETE_SUBSCRIPTIONGROUP, &header).await;
+        client.model.get().notes.operators.group_deleted_ms = now_ms();
+        return answer.ok().map(drop);
     }
     let read = Command::request_with(
         request::GET_SUBSCRIPTIONGROUP_CONFIG,
@@ -306,5 +312,9 @@ pub(super) async fn set_offset_beyond_end(mut client: Client) -> Option<()> {
         topic: KEPT,
         queue_id: 0,
     };
-    client.call(reader.commit(1_000_000)).await.ok().map(drop)
+    client
+        .call(reader.commit(BEYOND_THE_END))
+        .await
+        .ok()
+        .map(drop)
 }

@@ -16,6 +16,7 @@ use crate::simulation::model::{CHANGING, DELETED, FILTERED, KEPT, PULLING, start
 use crate::simulation::now_ms;
 
 use super::Manner;
+use super::operators::BEYOND_THE_END;
 
 /// A group in a queue.
 #[derive(Clone, Copy)]
@@ -141,9 +142,16 @@ impl Client {
         } else {
             None
         };
+        let begun_ms = now_ms();
         let mut offset = self.start_offset(reader).await?;
         loop {
             let pulled = self.pull_at(reader, offset, manner).await?;
+            // Once the group's wrong offset is deleted, the broker takes this pull for a seek to the end.
+            if offset == BEYOND_THE_END
+                && self.model.get().notes.operators.group_deleted_ms >= begun_ms
+            {
+                return None;
+            }
             for record in &pulled.records {
                 self.handle(reader, record, manner).await?;
             }
