@@ -94,7 +94,10 @@ impl Restoring {
             bases: Vec::new(),
             last: None,
         };
-        at(root, RealDisk.create_folder(&restoring.log_folder()))?;
+        at(
+            root,
+            RealDisk.create_private_folder(&restoring.log_folder()),
+        )?;
         restoring.write_checkpoint(first, end)?;
         // A start that finds it reads the whole log.
         replace_file(&RealDisk, &root.join("abort"), b"")?;

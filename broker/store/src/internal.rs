@@ -4,7 +4,7 @@ pub use crate::consume_queue::cursor::QueueCursor;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
-pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
+pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
 pub use crate::log_store::cut::Aside;
 pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};

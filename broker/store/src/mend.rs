@@ -170,9 +170,10 @@ impl Patch {
                 continue;
             }
             let piece = &self.bytes[(from - self.at) as usize..(to - self.at) as usize];
-            file.file
+            let opened = file.open()?;
+            opened
                 .write_all_at(piece, file.within(from))
-                .and_then(|()| file.file.sync_data())
+                .and_then(|()| opened.sync_data())
                 .map_err(|error| StoreError::io(&file.path, "write", error))?;
         }
         Ok(())
@@ -194,7 +195,7 @@ pub fn mend(
     let _lock = lock(disk, root)?;
     let size = config.mapped_file_size_commit_log as i64;
     let log_folders = LogFolders::of(config);
-    let mut files = log_folders.load(disk, size, &mut Vec::new())?;
+    let mut files = log_folders.load(shared_disk, size, &mut Vec::new())?;
     let damage = DamageList::load(shared_disk, root)?;
     mark_running(disk, config)?;
     let index = Index::new(config, Arc::clone(shared_disk));
@@ -209,7 +210,7 @@ pub fn mend(
             if files.iter().all(|file| file.base != base)
                 && let Some(path) = log_folders.for_new(disk, base, size)
             {
-                files.push(Arc::new(folders::create(disk, &path, base, size)?));
+                files.push(Arc::new(folders::create(shared_disk, &path, base, size)?));
             }
         }
         patch.write_to(&files)?;

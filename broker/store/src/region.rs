@@ -68,8 +68,10 @@ pub struct Region {
     len: usize,
     published: AtomicUsize,
     has_writer: AtomicBool,
-    /// `None` if the memory is the file itself and not a copy.
-    save: Option<Save>,
+    /// Whether the memory is a copy of the file, and not the file itself.
+    is_copy: bool,
+    /// What the next writer of a copy takes. It keeps the file open, so a full region does not get it back.
+    save: parking_lot::Mutex<Option<Save>>,
 }
 
 // SAFETY: `base` points into `memory`, which is Send and Sync. `published` decides who may access it (see the module).
@@ -99,7 +101,8 @@ impl Region {
             len,
             published: AtomicUsize::new(published.min(len)),
             has_writer: AtomicBool::new(false),
-            save,
+            is_copy: save.is_some(),
+            save: save.into(),
         })
     }
 
@@ -186,9 +189,9 @@ impl Region {
     /// Syncs a range of the file, and the metadata that is needed to read it. `None` if the region is not the file
     /// itself; then the caller must sync the file.
     pub(crate) fn sync(&self, range: Range<usize>) -> Option<io::Result<()>> {
-        match self.save {
-            Some(_) => None,
-            None => self.memory.sync(range),
+        match self.is_copy {
+            true => None,
+            false => self.memory.sync(range),
         }
     }
 
@@ -200,6 +203,7 @@ impl Region {
         }
         Some(RegionWriter {
             written: self.published(),
+            save: self.save.lock().take(),
             region: Arc::clone(self),
         })
     }
@@ -229,11 +233,21 @@ impl AsRef<[u8]> for Published {
 }
 
 /// Writes after the published bytes of a region. Each region has only one.
-#[derive(Debug)]
 pub struct RegionWriter {
     region: Arc<Region>,
     /// Number of written bytes, published or not.
     written: usize,
+    save: Option<Save>,
+}
+
+impl fmt::Debug for RegionWriter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("RegionWriter")
+            .field("region", &self.region)
+            .field("written", &self.written)
+            .finish_non_exhaustive()
+    }
 }
 
 impl RegionWriter {
@@ -285,7 +299,7 @@ impl RegionWriter {
     /// # Errors
     /// The system's, for example if the disk is full.
     pub fn save(&self) -> io::Result<()> {
-        let Some(save) = &self.region.save else {
+        let Some(save) = &self.save else {
             return Ok(());
         };
         let from = self.region.published();
@@ -308,6 +322,9 @@ impl RegionWriter {
 
 impl Drop for RegionWriter {
     fn drop(&mut self) {
+        if self.region.published() < self.region.len {
+            *self.region.save.lock() = self.save.take();
+        }
         self.region.has_writer.store(false, Ordering::Release);
     }
 }

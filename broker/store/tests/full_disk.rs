@@ -280,7 +280,7 @@ fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
     assert_eq!(part.place(), at..record.end().get());
     assert_eq!(bodies(&store, "T", 0), [BODY]);
 
-    let bytes = salvage(store.log(), part.place());
+    let bytes = salvage(store.log(), part.place()).unwrap();
     repair(&store, part, &Patch { at, bytes }).unwrap();
     assert!(damage.undecided().is_empty() && on_device().is_some());
     store.close().unwrap();

@@ -10,6 +10,7 @@ mod kill;
 mod layout;
 mod log;
 mod no_allocation;
+mod open_files;
 mod power_cut;
 mod rebuilding;
 mod recovery;

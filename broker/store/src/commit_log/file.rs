@@ -1,4 +1,6 @@
 //! One file of the log.
+//!
+//! A file that is appended to stays open until all of it is synced, because the kernel may forget a failed write to a closed file.
 
 use std::fmt;
 use std::io;
@@ -7,8 +9,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Once};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
+use super::descriptor::Descriptor;
+use crate::error::StoreError;
 use crate::io::DiskFile;
 use crate::region::Region;
 
@@ -30,8 +34,9 @@ pub(crate) struct LogFile {
     pub(crate) size: i64,
     /// Where it lies.
     pub(crate) path: PathBuf,
-    /// Its descriptor.
-    pub(crate) file: Arc<dyn DiskFile>,
+    descriptor: Arc<Descriptor>,
+    /// Why a sync of messages has failed. Locked during such a sync, because the kernel reports a failure to only one caller.
+    sync_failure: Mutex<Option<String>>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
     advised: Once,
@@ -39,12 +44,13 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    pub(crate) fn new(base: i64, size: i64, path: PathBuf, file: Arc<dyn DiskFile>) -> Self {
+    pub(crate) fn new(base: i64, size: i64, path: PathBuf, descriptor: Arc<Descriptor>) -> Self {
         Self {
             base,
             size,
             path,
-            file,
+            descriptor,
+            sync_failure: Mutex::default(),
             region: RwLock::new(None),
             zeroed_to: AtomicI64::new(base),
             advised: Once::new(),
@@ -60,9 +66,21 @@ impl LogFile {
                 self.base,
                 self.size,
                 self.path.clone(),
-                Arc::clone(&self.file),
+                Arc::clone(&self.descriptor),
             )
         }
+    }
+
+    /// Opens the file if it was closed. A failure says nothing about its content: the process may lack descriptors.
+    pub(crate) fn open(&self) -> Result<Arc<dyn DiskFile>, StoreError> {
+        self.descriptor
+            .get_or_open()
+            .map_err(|error| StoreError::io(&self.path, "open", error))
+    }
+
+    /// Called before the file is deleted, so that its present readers can finish. If it cannot be opened, they get that error.
+    pub(crate) fn keep_open(&self) {
+        let _ = self.descriptor.pin();
     }
 
     /// Log offset up to which the blocks of the file were written, at least with zeros.
@@ -84,9 +102,9 @@ impl LogFile {
         self.region.read().clone()
     }
 
-    /// Maps the file. Its first `published` bytes will not change.
+    /// Maps the file for appends. Its first `published` bytes will not change.
     pub(crate) fn map(&self, published: usize) -> io::Result<Arc<Region>> {
-        let region = self.file.map(published)?;
+        let region = self.descriptor.pin()?.map(published)?;
         *self.region.write() = Some(Arc::clone(&region));
         Ok(region)
     }
@@ -107,11 +125,26 @@ impl LogFile {
 
     /// Syncs at least the range `[from, to)` of log offsets. A sync of the whole file would also write the pages that
     /// the preallocator has filled with zeros, and make them read-only, so that appends cause page faults there.
+    ///
+    /// Everything before `from` must be synced already.
     pub(crate) fn sync_range(&self, from: i64, to: i64) -> io::Result<()> {
+        let mut failure = self.sync_failure.lock();
+        if let Some(reason) = &*failure {
+            return Err(io::Error::other(reason.clone()));
+        }
+        let Some(file) = self.descriptor.pinned() else {
+            return Ok(());
+        };
         let synced = self
             .region()
             .and_then(|region| region.sync(self.part(from, to)));
-        synced.unwrap_or_else(|| self.file.sync_data())
+        synced
+            .unwrap_or_else(|| file.sync_data())
+            .inspect_err(|error| *failure = Some(error.to_string()))?;
+        if to >= self.end() {
+            self.descriptor.unpin();
+        }
+        Ok(())
     }
 
     /// The part of this file that lies in the range `[from, to)` of log offsets.
@@ -122,42 +155,56 @@ impl LogFile {
 
     /// Called before a consumer reads from the disk. A file that is only appended to keeps the usual read-ahead for its page faults.
     pub(crate) fn expect_sequential_reads(&self) {
-        self.advised
-            .call_once(|| self.file.expect_sequential_reads());
+        if !self.advised.is_completed()
+            && let Some(file) = self.descriptor.get()
+        {
+            self.advised.call_once(|| file.expect_sequential_reads());
+        }
     }
 
     /// Reads from log offset `at`. Returns fewer bytes only at the end of the file.
     pub(crate) fn read(&self, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.read_with(&*self.descriptor.get_or_open()?, at, buffer)
+    }
+
+    /// See [`DiskFile::read_at_nowait`]. Opening a file may wait for the disk too.
+    pub(crate) fn read_nowait(&self, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
+        let file = self.descriptor.get().ok_or(io::ErrorKind::WouldBlock)?;
+        file.read_at_nowait(buffer, self.within(at))
+    }
+
+    fn read_with(&self, file: &dyn DiskFile, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
         match self.read_from {
-            ReadFrom::Cache => self.file.read_at(buffer, self.within(at)),
-            ReadFrom::Disk => self.file.read_at_uncached(buffer, self.within(at)),
+            ReadFrom::Cache => file.read_at(buffer, self.within(at)),
+            ReadFrom::Disk => file.read_at_uncached(buffer, self.within(at)),
         }
     }
 
     /// As [`LogFile::read`], but returns zeros for blocks that cannot be read and for the missing end of a file that
-    /// is too short. Returns the number of bytes and whether a block was skipped.
-    pub(crate) fn salvage(&self, at: i64, buffer: &mut [u8]) -> (usize, bool) {
+    /// is too short. Returns the number of bytes and whether a block was skipped. Fails if the file cannot be opened.
+    pub(crate) fn salvage(&self, at: i64, buffer: &mut [u8]) -> Result<(usize, bool), StoreError> {
+        let file = self.open()?;
         let available = usize::try_from(self.end() - at)
             .unwrap_or(0)
             .min(buffer.len());
         let buffer = buffer.get_mut(..available).unwrap_or_default();
-        if let Ok(len) = self.read(at, buffer) {
+        if let Ok(len) = self.read_with(&*file, at, buffer) {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
-            return (available, false);
+            return Ok((available, false));
         }
         let mut given_up = false;
         let to_border = SALVAGE_BLOCK - self.within(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_border.min(available));
         let mut from = at;
         for block in std::iter::once(first).chain(rest.chunks_mut(SALVAGE_BLOCK)) {
-            let len = self.read(from, block).unwrap_or_else(|_| {
+            let len = self.read_with(&*file, from, block).unwrap_or_else(|_| {
                 given_up = true;
                 0
             });
             block.get_mut(len..).unwrap_or_default().fill(0);
             from += block.len() as i64;
         }
-        (available, given_up)
+        Ok((available, given_up))
     }
 
     /// The position of a log offset inside of the file.

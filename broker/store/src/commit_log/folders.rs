@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::descriptor::Descriptor;
 use super::file::LogFile;
 use crate::config::StoreConfig;
 use crate::error::StoreError;
-use crate::io::{Disk, Space};
+use crate::io::{Disk, DiskFile, Space};
 
 /// If more of a disk is used than this, in percent, its folder gets no new files while another folder can take them.
 const AVOID_ABOVE_PERCENT: u64 = 85;
@@ -64,7 +65,7 @@ impl LogFolders {
     /// with zeros and listed in `extended`.
     pub(crate) fn load(
         &self,
-        disk: &dyn Disk,
+        disk: &Arc<dyn Disk>,
         size: i64,
         extended: &mut Vec<PathBuf>,
     ) -> Result<Vec<Arc<LogFile>>, StoreError> {
@@ -95,10 +96,25 @@ impl LogFolders {
                     file.allocate(0, size as u64).map_err(|error| StoreError::io(&path, "allocate", error))?;
                     extended.push(path.clone());
                 }
-                Ok(Arc::new(LogFile::new(base, size, path, file)))
+                Ok(Arc::new(log_file(disk, base, size, path, file)))
             })
             .collect()
     }
+}
+
+fn log_file(
+    disk: &Arc<dyn Disk>,
+    base: i64,
+    size: i64,
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+) -> LogFile {
+    let reopen = {
+        let (disk, path) = (Arc::clone(disk), path.clone());
+        Box::new(move || disk.open(&path))
+    };
+    let descriptor = Descriptor::new(file, disk.file_caches().log, reopen);
+    LogFile::new(base, size, path, Arc::new(descriptor))
 }
 
 /// Refuses files of another size, and two files for the same offset.
@@ -158,7 +174,7 @@ pub(crate) fn base_of(name: &str) -> Option<i64> {
 
 /// Creates a file of zeros with the full size, and syncs it and its name.
 pub(crate) fn create(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     path: &Path,
     base: i64,
     size: i64,
@@ -191,13 +207,17 @@ pub(crate) fn create(
         let _ = disk.remove_file(path);
         return Err(error);
     }
-    Ok(LogFile::new(base, size, path.to_owned(), file))
+    Ok(log_file(disk, base, size, path.to_owned(), file))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::io::SimulatedDisk;
+
+    fn shared(disk: &SimulatedDisk) -> Arc<dyn Disk> {
+        Arc::new(disk.clone())
+    }
 
     fn folders(paths: &[&str], read_only: &[&str]) -> LogFolders {
         let mut config = StoreConfig::new("/s");
@@ -226,7 +246,7 @@ mod tests {
             disk.put(Path::new(path), vec![0; len]);
         }
         let files = folders(&["/a"], &["/b"])
-            .load(&disk, 1024, &mut Vec::new())
+            .load(&shared(&disk), 1024, &mut Vec::new())
             .unwrap();
         assert_eq!(
             files.iter().map(|file| file.base).collect::<Vec<_>>(),
@@ -241,7 +261,7 @@ mod tests {
         disk.put(path, vec![7; 300]);
         let mut extended = Vec::new();
         folders(&["/a"], &[])
-            .load(&disk, 1024, &mut extended)
+            .load(&shared(&disk), 1024, &mut extended)
             .unwrap();
         assert_eq!(extended, [path]);
         let content = disk.content(path).unwrap();
@@ -261,7 +281,7 @@ mod tests {
             let path = Path::new("/a").join(name);
             disk.put(&path, vec![0; len]);
             let error = folders(&["/a"], &[])
-                .load(&disk, 1024, &mut Vec::new())
+                .load(&shared(&disk), 1024, &mut Vec::new())
                 .unwrap_err();
             assert!(matches!(error, StoreError::FileSize { .. }), "{error}");
             assert_eq!(disk.content(&path).unwrap().len(), len);
@@ -274,16 +294,18 @@ mod tests {
         let path = Path::new("/a/00000000000000000000");
         disk.create_folder(Path::new("/a")).unwrap();
         disk.set_capacity(Some(1023));
-        let error = create(&disk, path, 0, 1024).unwrap_err().to_string();
+        let error = create(&shared(&disk), path, 0, 1024)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("allocate"), "{error}");
         assert_eq!((disk.refused(), disk.paths().len()), (0, 0));
         // Room that only root may use is none.
         disk.set_capacity(Some(1124));
         disk.set_reserved(101);
-        create(&disk, path, 0, 1024).unwrap_err();
+        create(&shared(&disk), path, 0, 1024).unwrap_err();
         assert_eq!(disk.refused(), 0);
         disk.set_reserved(100);
-        create(&disk, path, 0, 1024).unwrap();
+        create(&shared(&disk), path, 0, 1024).unwrap();
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! | module | what |
 //! |---|---|
 //! | `file` | one file |
+//! | `descriptor` | whether that file is open |
 //! | `folders` | which folder holds which file; reading them in |
 //! | [`scanner`] | records one after the other, for dispatch and recovery |
 //! | `preallocator` | files and pages made ready before they are needed |
@@ -11,6 +12,7 @@
 //! Three offsets describe it: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up to
 //! here). `append` writes, `flush` syncs, and `recovery` finds the end after a crash.
 
+pub(crate) mod descriptor;
 pub(crate) mod file;
 pub(crate) mod folders;
 pub(crate) mod preallocator;
@@ -315,7 +317,7 @@ impl CommitLog {
         let len = if may_wait {
             file.read(at, buffer)?
         } else {
-            match file.file.read_at_nowait(buffer, file.within(at)) {
+            match file.read_nowait(at, buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 // Only a part was available without waiting.
                 Ok(len) if len < buffer.len() => return Ok(false),
@@ -346,6 +348,7 @@ impl CommitLog {
         if let Err(error) = self.checkpoint.write() {
             tracing::warn!(%error, "the checkpoint gets the new start of the log later");
         }
+        oldest.keep_open();
         self.disk
             .remove_file(&oldest.path)
             .map_err(|error| StoreError::io(&oldest.path, "remove", error))?;
@@ -377,7 +380,7 @@ impl CommitLog {
         let Some(file) = self.file_at(start.get()) else {
             return Ok(None);
         };
-        file.file
+        file.open()?
             .modified()
             .map(Some)
             .map_err(|error| StoreError::io(&file.path, "stat", error))
@@ -392,8 +395,11 @@ impl CommitLog {
 
     /// Files that overlap a range, ascending.
     pub(crate) fn files_in(&self, from: i64, to: i64) -> Vec<Arc<LogFile>> {
-        let overlaps = |file: &&Arc<LogFile>| file.base < to && from < file.end();
-        self.files.read().iter().filter(overlaps).cloned().collect()
+        let files = self.files.read();
+        let rest = files
+            .iter()
+            .skip(files.partition_point(|file| file.end() <= from));
+        rest.take_while(|file| file.base < to).cloned().collect()
     }
 
     /// Adds the next file.

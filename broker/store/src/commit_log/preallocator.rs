@@ -52,6 +52,8 @@ const RETRY: Duration = Duration::from_millis(200);
 const BUSY: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const QUIET: Duration = Duration::from_secs(1);
+/// The capacity of the log's cache of open files is divided by this for the number of files that may wait for a sync.
+const UNSYNCED_DIVISOR: usize = 8;
 
 /// The outcome of one step of the work on spare files.
 enum SpareStep {
@@ -461,7 +463,7 @@ impl Preallocator {
             return Ok(());
         }
         write_zeros(file, from, to)?;
-        if let Err(error) = file.file.sync_data() {
+        if let Err(error) = file.open().map_err(refusal_of)?.sync_data() {
             // The system reports a failed write only once. It may have concerned appended messages, whose senders would
             // then be told that they are on disk.
             return Err((*self.gate.fail(&file.path, format!("sync failed: {error}"))).clone());
@@ -470,10 +472,25 @@ impl Preallocator {
         Ok(())
     }
 
+    /// A file stays open until it is synced, and thousands of small ones can fill up between two flushes. So for each new file, an
+    /// earlier one is synced unless the flush has done that.
+    fn limit_unsynced_files(&self, new_base: i64) {
+        let max_unsynced =
+            (self.log.disk.file_caches().log.capacity() / UNSYNCED_DIVISOR).max(2) as i64;
+        if let Some(file) = self
+            .log
+            .file_at(new_base - (max_unsynced + 1) * self.log.file_size())
+            && let Err(error) = file.sync_range(file.base, file.end())
+        {
+            self.gate.fail(&file.path, format!("sync failed: {error}"));
+        }
+    }
+
     fn make_spare(&self, base: i64) -> Result<(), StoreError> {
+        self.limit_unsynced_files(base);
         let size = self.log.file_size();
         let made = match self.log.folders.for_new(&*self.log.disk, base, size) {
-            Some(path) => folders::create(&*self.log.disk, &path, base, size).and_then(|file| {
+            Some(path) => folders::create(&self.log.disk, &path, base, size).and_then(|file| {
                 let region = file
                     .map(0)
                     .map_err(|error| StoreError::io(&path, "map", error))?;
@@ -574,7 +591,8 @@ fn whole_pieces(at: i64) -> i64 {
 
 fn write_zeros(file: &LogFile, from: i64, to: i64) -> Result<(), Refusal> {
     let (from, len) = (file.within(from), u64::try_from(to - from).unwrap_or(0));
-    io::write_zeros(&*file.file, from, len).map_err(|error| not_ready(file, &error))
+    io::write_zeros(&*file.open().map_err(refusal_of)?, from, len)
+        .map_err(|error| not_ready(file, &error))
 }
 
 fn not_ready(file: &LogFile, error: &std::io::Error) -> Refusal {

@@ -262,7 +262,7 @@ impl LogScanner {
                 };
                 let left = (file.end().min(limit) - at) as usize;
                 let mut buffer = self.window.take_buffer(want.max(READ_LEN).min(left));
-                let (len, given_up) = file.salvage(at, &mut buffer);
+                let (len, given_up) = file.salvage(at, &mut buffer)?;
                 if given_up {
                     tracing::warn!(path = %file.path.display(), at, "part of the commit log cannot be read");
                 }

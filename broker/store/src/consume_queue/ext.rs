@@ -222,7 +222,6 @@ pub(crate) fn delete_below(files: &Segments, address: i64) -> Result<(), StoreEr
 mod tests {
     use std::sync::Arc;
 
-    use super::super::open_files::OpenFiles;
     use super::super::segments::Shared;
     use super::*;
     use crate::io::RealDisk;
@@ -230,10 +229,7 @@ mod tests {
     #[test]
     fn units_fill_files_up_to_an_end_mark_and_can_be_read_again() {
         let folder = tempfile::tempdir().unwrap();
-        let shared = Shared {
-            disk: Arc::new(RealDisk),
-            open_files: OpenFiles::new(4),
-        };
+        let shared = Shared::new(Arc::new(RealDisk));
         let files = Segments::new(
             folder.path().join("a/b/0"),
             100,

@@ -12,7 +12,7 @@
 //! | [`table`] | all queues |
 //! | `queue_list` | which queues there were, to notice one whose files are gone |
 //! | `deletions` | which records count for nothing at a start, since their topic was deleted |
-//! | `segments`, `open_files` | equal files of one address space; the bounded set of descriptors |
+//! | `segments` | equal files of one address space |
 //!
 //! `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides what to delete.
 
@@ -28,7 +28,6 @@ mod deletions;
 pub mod entry;
 pub mod ext;
 mod floor;
-mod open_files;
 pub mod queue;
 mod queue_list;
 mod segments;

@@ -4,16 +4,17 @@
 //!
 //! Not here: what the bytes mean.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::Mutex;
 
-use super::open_files::{FileId, OpenFiles};
 use super::{Blocking, ReadError};
 use crate::error::StoreError;
+use crate::io::open_files::{FileId, OpenFiles};
 use crate::io::{Disk, DiskFile};
 
 /// Name of the file that begins at `start`.
@@ -25,7 +26,16 @@ pub(crate) fn file_name(start: i64) -> String {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) open_files: OpenFiles,
+    pub(crate) open_files: Arc<OpenFiles>,
+}
+
+impl Shared {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
+        Self {
+            open_files: disk.file_caches().queues,
+            disk,
+        }
+    }
 }
 
 /// The files of one queue (or of its extension).
@@ -39,10 +49,17 @@ pub(crate) struct Segments {
     shared: Arc<Shared>,
     /// Whether files were created or deleted since the folder was synced.
     new_names: AtomicBool,
-    /// Locked for reading while a file is opened and added to the open files, and for writing while one is deleted.
-    /// Otherwise the descriptor of a deleted file could remain there, and later writes would go to the deleted file
-    /// instead of a new one with the same name.
-    names: RwLock<()>,
+    /// The starts of the files that may be open. Locked while a file is opened or deleted. Otherwise the descriptor of a deleted
+    /// file could stay in the cache, and later writes would go there instead of to a new file with the same name.
+    opened: Mutex<BTreeSet<i64>>,
+}
+
+impl Drop for Segments {
+    fn drop(&mut self) {
+        for &start in &*self.opened.lock() {
+            self.shared.open_files.forget(self.id(start));
+        }
+    }
 }
 
 impl Segments {
@@ -60,7 +77,7 @@ impl Segments {
             owner: shared.open_files.new_owner(),
             shared: Arc::clone(shared),
             new_names: AtomicBool::new(false),
-            names: RwLock::new(()),
+            opened: Mutex::default(),
         }
     }
 
@@ -145,7 +162,13 @@ impl Segments {
         }
     }
 
-    fn keep(&self, start: i64, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    fn keep(
+        &self,
+        opened: &mut BTreeSet<i64>,
+        start: i64,
+        file: Arc<dyn DiskFile>,
+    ) -> Arc<dyn DiskFile> {
+        opened.insert(start);
         self.shared
             .open_files
             .insert(self.id(start), Arc::clone(&file));
@@ -157,9 +180,9 @@ impl Segments {
         if let Some(file) = self.shared.open_files.get(self.id(start)) {
             return Ok(Some(file));
         }
-        let _names = self.names.read();
+        let mut opened = self.opened.lock();
         match self.shared.disk.open(&self.path(start)) {
-            Ok(file) => Ok(Some(self.keep(start, file))),
+            Ok(file) => Ok(Some(self.keep(&mut opened, start, file))),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(self.error("open", start, e)),
         }
@@ -169,7 +192,7 @@ impl Segments {
         if let Some(file) = self.shared.open_files.get(self.id(start)) {
             return Ok(file);
         }
-        let _names = self.names.read();
+        let mut opened = self.opened.lock();
         let disk = &self.shared.disk;
         let path = self.path(start);
         if !disk.exists(&path) {
@@ -183,7 +206,11 @@ impl Segments {
             }
             Ok(file)
         });
-        Ok(self.keep(start, file.map_err(|e| self.error("create", start, e))?))
+        Ok(self.keep(
+            &mut opened,
+            start,
+            file.map_err(|e| self.error("create", start, e))?,
+        ))
     }
 
     /// Writes `bytes` at `address`. Creates missing files and continues in the next file if necessary.
@@ -282,7 +309,8 @@ impl Segments {
 
     /// Deletes the file that starts at `start`. Readers that have opened it can continue.
     pub(crate) fn delete(&self, start: i64) -> Result<(), StoreError> {
-        let _names = self.names.write();
+        let mut opened = self.opened.lock();
+        opened.remove(&start);
         self.shared.open_files.forget(self.id(start));
         self.shared
             .disk
@@ -377,11 +405,12 @@ fn read_fully(
 mod tests {
     use super::*;
     use crate::io::RealDisk;
+    use crate::io::open_files::{FileCaches, FileLimit};
 
     fn segments(folder: &Path) -> Segments {
         let shared = Shared {
             disk: Arc::new(RealDisk),
-            open_files: OpenFiles::new(2),
+            open_files: FileCaches::new(FileLimit::Fixed(8)).queues,
         };
         Segments::new(
             folder.join("queues/topic/0"),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use super::QueueSettings;
 use super::correct::Extent;
 use super::deletions::{Deletions, QueueNames};
-use super::open_files::OpenFiles;
 use super::queue::ConsumeQueue;
 use super::queue_list::QueueList;
 use super::segments::Shared;
@@ -23,9 +23,6 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::RecordPlace;
-
-/// How many files of queues are open at the same time.
-const OPEN_FILES: usize = 1024;
 
 /// Up to this many files are synced one by one. If there are more, the whole file system is synced, which takes one
 /// journal commit instead of one for each file.
@@ -43,17 +40,18 @@ pub struct ConsumeQueues {
     /// The log offset below which a topic's messages are hidden.
     floors: DashMap<Box<str>, i64>,
     queue_list: Mutex<QueueList>,
+    /// The evictions of the cache of open files before the last sync of the file system.
+    synced_evictions: AtomicU64,
 }
 
 impl ConsumeQueues {
     /// A table without queues. Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
+        let shared = Arc::new(Shared::new(disk));
         Self {
             settings: QueueSettings::new(config),
-            shared: Arc::new(Shared {
-                disk,
-                open_files: OpenFiles::new(OPEN_FILES),
-            }),
+            synced_evictions: shared.open_files.evictions().into(),
+            shared,
             topics: DashMap::new(),
             floors: DashMap::new(),
             queue_list: Mutex::new(QueueList::new(&config.store_path_root_dir)),
@@ -401,21 +399,35 @@ impl ConsumeQueues {
         let mut unflushed = self.all();
         unflushed.retain(|q| q.has_unflushed(least_entries));
         if unflushed.len() <= SYNCED_ONE_BY_ONE {
-            return unflushed.iter().try_for_each(|q| q.flush());
+            unflushed.iter().try_for_each(|q| q.flush())?;
+            // The kernel may forget a failed write to a file that was closed before its sync, but not that the file system had
+            // one. The checkpoint follows a flush of all entries, so that one asks.
+            let has_closed_files =
+                self.shared.open_files.evictions() != self.synced_evictions.load(Ordering::Relaxed);
+            if least_pages == 0 && has_closed_files && self.shared.disk.exists(self.folder()) {
+                self.sync_file_system()?;
+            }
+            return Ok(());
         }
         let ends: Vec<_> = unflushed
             .iter()
             .map(|q| q.write_for_flush())
             .collect::<Result<_, _>>()?;
-        let folder = &self.settings.folder;
-        self.shared
-            .disk
-            .sync_all(folder)
-            .map_err(|e| StoreError::io(folder, "flush all files of", e))?;
+        self.sync_file_system()?;
         unflushed
             .iter()
             .zip(ends)
             .for_each(|(queue, end)| queue.set_flushed(end));
+        Ok(())
+    }
+
+    fn sync_file_system(&self) -> Result<(), StoreError> {
+        let (folder, evictions) = (self.folder(), self.shared.open_files.evictions());
+        self.shared
+            .disk
+            .sync_all(folder)
+            .map_err(|e| StoreError::io(folder, "flush all files of", e))?;
+        self.synced_evictions.store(evictions, Ordering::Relaxed);
         Ok(())
     }
 
@@ -520,10 +532,5 @@ impl ConsumeQueues {
                 tracing::warn!(folder = %folder.display(), %error, "folder of a deleted topic stays");
             }
         }
-    }
-
-    #[cfg(test)]
-    pub(super) fn open_files(&self) -> usize {
-        self.shared.open_files.len()
     }
 }

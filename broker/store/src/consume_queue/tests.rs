@@ -537,43 +537,6 @@ fn only_the_deleted_queue_is_removed_from_the_table() {
     assert_eq!(queues.get("t", 0).unwrap().max_offset(), 2);
 }
 
-#[test]
-fn thousands_of_queues_use_a_limited_number_of_descriptors() {
-    let folder = tempfile::tempdir().unwrap();
-    let queues = loaded(&small_config(folder.path()));
-    let descriptors = || {
-        std::fs::read_dir("/proc/self/fd")
-            .unwrap()
-            .filter_map(Result::ok)
-            .filter(|e| std::fs::read_link(e.path()).is_ok_and(|p| p.starts_with(folder.path())))
-            .count()
-    };
-    for round in 0..2 {
-        for queue_id in 0..2000 {
-            let queue = queues.get_or_create("many", queue_id);
-            let at = (round * 2000 + i64::from(queue_id)) * 100;
-            queue
-                .push(&record("many", queue_id, round, at, 100), &[])
-                .unwrap();
-            queue.write_out().unwrap();
-        }
-        assert!(descriptors() <= 1024, "{}", descriptors());
-    }
-    assert!(queues.open_files() <= 1024);
-    for queue_id in [0, 1, 777, 1999] {
-        assert_eq!(
-            queues
-                .get("many", queue_id)
-                .unwrap()
-                .entry(1)
-                .unwrap()
-                .unwrap()
-                .size,
-            100
-        );
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

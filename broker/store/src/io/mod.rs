@@ -4,6 +4,7 @@
 //! A disk only promises this: written bytes are kept after [`DiskFile::sync_data`] has returned, and the name of a file
 //! after [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
 
+pub(crate) mod open_files;
 mod real;
 pub(crate) mod simulated;
 
@@ -11,13 +12,14 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
 
 pub use real::RealDisk;
 pub(crate) use real::{is_in_use, open_for_reading};
 pub use simulated::{Operation, SimulatedDisk};
 
+use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
 /// Zeros are written in pieces of this size, which fits into the processor's caches. Larger pieces are flushed
@@ -93,6 +95,15 @@ pub trait Disk: Debug + Send + Sync {
     /// The system's.
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
+    /// As [`Self::create_folder`], but other users of the machine cannot enter a new folder.
+    ///
+    /// # Errors
+    /// The system's.
+    #[doc(hidden)]
+    fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
+        self.create_folder(folder)
+    }
+
     /// Deletes a file. Its bytes stay available while it is open. A missing file is no error.
     ///
     /// # Errors
@@ -141,6 +152,14 @@ pub trait Disk: Debug + Send + Sync {
     /// # Errors
     /// The system's.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
+
+    /// Where stores on this disk keep their open files.
+    #[doc(hidden)]
+    fn file_caches(&self) -> FileCaches {
+        static OF_PROCESS: LazyLock<FileCaches> =
+            LazyLock::new(|| FileCaches::new(FileLimit::OfProcess));
+        OF_PROCESS.clone()
+    }
 
     /// Whether a store on this disk starts no threads. Its user then calls [`crate::internal::do_background_work`].
     #[doc(hidden)]

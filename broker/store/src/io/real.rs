@@ -67,6 +67,10 @@ impl Disk for RealDisk {
         fs::create_dir_all(folder)
     }
 
+    fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
+        minimq_common::internal::create_private_folder(folder)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         ignore_missing(fs::remove_file(path))
     }

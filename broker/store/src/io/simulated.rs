@@ -19,6 +19,7 @@ use std::time::SystemTime;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::open_files::{FileCaches, FileLimit};
 use super::{Disk, DiskFile, FolderEntry, Space};
 use crate::region::{HeapBytes, Region, map_heap};
 
@@ -27,6 +28,9 @@ const SECTOR: usize = 512;
 
 /// Without power, every change fails with this error (EIO).
 const NO_POWER: i32 = 5;
+
+/// Each disk has a limit of its own, so that a test depends neither on other tests nor on the machine.
+const FILE_LIMIT: usize = 4096;
 
 /// Operations that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,7 @@ pub struct SimulatedDisk {
     /// Number of power cuts so far.
     cuts: u64,
     is_without_threads: bool,
+    file_caches: FileCaches,
 }
 
 #[derive(Default)]
@@ -151,6 +156,7 @@ impl SimulatedDisk {
             faults: Arc::default(),
             cuts: 0,
             is_without_threads: false,
+            file_caches: FileCaches::new(FileLimit::Fixed(FILE_LIMIT)),
         }
     }
 
@@ -301,6 +307,15 @@ pub fn disk_without_threads() -> SimulatedDisk {
     }
 }
 
+/// The same disk, for a process that may open so many files.
+#[must_use]
+pub fn disk_with_file_limit(disk: &SimulatedDisk, limit: usize) -> SimulatedDisk {
+    SimulatedDisk {
+        file_caches: FileCaches::new(FileLimit::Fixed(limit)),
+        ..disk.clone()
+    }
+}
+
 /// What a killed process leaves: all that it has written, on a machine that was not restarted.
 #[must_use]
 pub fn disk_after_kill(disk: &SimulatedDisk) -> SimulatedDisk {
@@ -311,6 +326,10 @@ pub fn disk_after_kill(disk: &SimulatedDisk) -> SimulatedDisk {
 }
 
 impl Disk for SimulatedDisk {
+    fn file_caches(&self) -> FileCaches {
+        self.file_caches.clone()
+    }
+
     fn is_without_threads(&self) -> bool {
         self.is_without_threads
     }

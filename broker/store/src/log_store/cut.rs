@@ -143,7 +143,7 @@ pub(super) fn put_aside(
         path = folder.join(format!("{name}-{number}{suffix}"));
     }
     let copy = || {
-        disk.create_folder(&folder)?;
+        disk.create_private_folder(&folder)?;
         write_copy(&*disk.create(&temporary)?, log, range)?;
         disk.rename(&temporary, &path)?;
         disk.sync_folder(&folder)?;

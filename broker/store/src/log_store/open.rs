@@ -69,7 +69,7 @@ pub(super) fn open(
 }
 
 pub(crate) fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + Sync>, StoreError> {
-    disk.create_folder(root)
+    disk.create_private_folder(root)
         .map_err(|error| StoreError::io(root, "create folder", error))?;
     let path = root.join("lock");
     disk.lock(&path).map_err(|error| match error.kind() {
@@ -89,7 +89,7 @@ fn recover(
     let (disk, root) = (&**shared_disk, &config.store_path_root_dir);
     let folders = LogFolders::of(config);
     for folder in folders.writable() {
-        disk.create_folder(folder)
+        disk.create_private_folder(folder)
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
     }
     let last_run = LastRun::read(disk, config);
@@ -100,7 +100,7 @@ fn recover(
     let epochs = Epochs::load(shared_disk, root, clean, sync_flush, &checkpoint)?;
     let size = config.mapped_file_size_commit_log as i64;
     let mut extended = Vec::new();
-    let mut files = folders.load(disk, size, &mut extended)?;
+    let mut files = folders.load(shared_disk, size, &mut extended)?;
 
     let cut_at = epochs.content().and_then(|content| content.cut);
     if let Some(cut_at) = cut_at
@@ -125,7 +125,7 @@ fn recover(
     }
     if let Some(lost) = lost_start {
         note_lost_start(disk, config, &epochs, lost)?;
-        files = folders.load(disk, size, &mut extended)?;
+        files = folders.load(shared_disk, size, &mut extended)?;
     }
     let files = Arc::new(files);
     let entered = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
@@ -385,10 +385,10 @@ fn end_log(
         let from = file.within(end);
         // A later recovery could take old bytes after the end for records. `allocate` fills holes now, while errors can be reported:
         // a write to a hole through the mapping would crash on a full disk.
-        file.file
+        file.open()?
             .zero(from, file.size as u64 - from)
             .map_err(|error| StoreError::io(&file.path, "zero", error))?;
-        file.file
+        file.open()?
             .allocate(0, file.size as u64)
             .map_err(|error| StoreError::io(&file.path, "allocate", error))?;
     }
@@ -396,7 +396,7 @@ fn end_log(
         .iter()
         .filter(|file| file.end() > report.scanned_from.get())
     {
-        file.file
+        file.open()?
             .sync_data()
             .map_err(|error| StoreError::io(&file.path, "sync", error))?;
     }

@@ -139,13 +139,15 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
 }
 
 /// The bytes of a range in one file, with zeros for those that cannot be read.
-#[must_use]
-pub fn salvage(log: &CommitLog, range: Range<i64>) -> Bytes {
+///
+/// # Errors
+/// When the file cannot be opened.
+pub fn salvage(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreError> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     if let Some(file) = log.file_at(range.start) {
-        file.salvage(range.start, &mut bytes);
+        file.salvage(range.start, &mut bytes)?;
     }
-    bytes.into()
+    Ok(bytes.into())
 }
 
 /// Writes sound records over a damaged part, or over a stretch of it. A part that a start has found stays listed for the next start.
@@ -199,7 +201,7 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
     damage.save()
 }
 
-/// What an operator has to know if somebody has deleted a file of the open log. The store reads and writes it until it is closed.
+/// What an operator has to know if somebody has deleted a file of the open log. The store reads and writes it while it has it open.
 #[must_use]
 pub fn deleted_log_file(store: &Store) -> Option<String> {
     let log = store.log();
@@ -212,7 +214,7 @@ pub fn deleted_log_file(store: &Store) -> Option<String> {
     let has_expired = start.get() < store.log_store().checkpoint().log_start();
     (!has_expired).then(|| {
         format!(
-            "{} was deleted, and this broker has its messages only until it stops. Restart it if another member of its set is in \
+            "{} was deleted, and this broker has its messages at most until it stops. Restart it if another member of its set is in \
              sync. Otherwise stop the producers, run `mqadmin backup`, and restore that",
             path.display()
         )

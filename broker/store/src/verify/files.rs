@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::ReaderOptions;
+use crate::commit_log::descriptor::Descriptor;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::folders::base_of;
 use crate::error::StoreError;
 use crate::index::find_index_sizes;
-use crate::io::{DiskFile, RealDisk, open_for_reading};
+use crate::io::{Disk, DiskFile, RealDisk, open_for_reading};
 use crate::sizes::list;
 
 /// Sizes of a store's files; `None` if there is no file, or if the size cannot be determined.
@@ -104,8 +105,16 @@ impl Layout {
         let log = log_files
             .into_iter()
             .map(|(start, _, path)| {
-                let file = open(&path)?;
-                Ok(Arc::new(LogFile::new(start, size as i64, path, file)))
+                let reopen = {
+                    let path = path.clone();
+                    Box::new(move || open_for_reading(&path))
+                };
+                let descriptor = Arc::new(Descriptor::new(
+                    open(&path)?,
+                    RealDisk.file_caches().log,
+                    reopen,
+                ));
+                Ok(Arc::new(LogFile::new(start, size as i64, path, descriptor)))
             })
             .collect::<Result<_, StoreError>>()?;
         Ok(Self {

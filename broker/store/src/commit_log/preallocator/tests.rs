@@ -46,7 +46,7 @@ fn started_at(end: i64) -> (Arc<CommitLog>, Arc<Preallocator>, Appender) {
     let folder = Path::new("/s/commitlog");
     disk.create_folder(folder).unwrap();
     let path = folder.join(folders::file_name(0));
-    let file = Arc::new(folders::create(&*disk, &path, 0, FILE).unwrap());
+    let file = Arc::new(folders::create(&disk, &path, 0, FILE).unwrap());
     let writer = file.map(end as usize).unwrap().writer().unwrap();
     let files = vec![Arc::clone(&file)];
     let log = log_of(&config, disk, files, end);

@@ -10,7 +10,7 @@ use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;
-use crate::commit_log::scanner::{MOST_BESIDE_BODY, fault_of, read_i32};
+use crate::commit_log::scanner::{LONGEST_RECORD, fault_of, read_i32};
 use crate::damage::{DamagedRange, SECTOR};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -94,9 +94,7 @@ impl Pass<'_, '_> {
 
     /// Where the record at `at` ends, if its lengths do not tell. The seal is written last, so that record was complete.
     fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
-        let bytes = self
-            .scanner
-            .peek(at, self.scan.config.max_message_size + MOST_BESIDE_BODY)?;
+        let bytes = self.scanner.peek(at, LONGEST_RECORD)?;
         let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
         let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
         Ok(len.filter(is_complete).map(|len| at + len as i64))
@@ -171,7 +169,8 @@ impl Pass<'_, '_> {
     /// The end of the last record from the damage at `from` on that was written completely. An imitation in a body may count: it
     /// only causes a copy or an alarm.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
-        let longest_gap = CUT_LOOK + self.scan.config.max_message_size as i64;
+        // `maxMessageSize` may have been higher when the records were written.
+        let longest_gap = CUT_LOOK + LONGEST_RECORD as i64;
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
         let (mut at, mut end) = (from + 1, None);

@@ -1,15 +1,56 @@
-//! A limited number of open files that all queues share. A broker has thousands of queues, but only few are in use at
-//! the same time.
-//!
-//! `segments` knows the names, lengths and contents of the files.
+//! Caches of open files. A store may have far more files than its process may open, so it closes those that were not used
+//! recently. The limit belongs to the process, so all its stores share the caches.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 
-use crate::io::DiskFile;
+use super::DiskFile;
+
+/// The limit is divided by these. The rest of it is left for connections, and for files that are open for a moment.
+const QUEUE_DIVISOR: usize = 4;
+const LOG_DIVISOR: usize = 8;
+/// A higher limit counts as this one, because each open file takes memory of the kernel.
+const MAX_LIMIT: u64 = 1 << 18;
+
+/// How many files may be open.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FileLimit {
+    /// The present `RLIMIT_NOFILE`.
+    OfProcess,
+    Fixed(usize),
+}
+
+impl FileLimit {
+    fn get(self) -> usize {
+        match self {
+            Self::OfProcess => {
+                let limit = getrlimit(Resource::Nofile).current;
+                limit.unwrap_or(MAX_LIMIT).min(MAX_LIMIT) as usize
+            }
+            Self::Fixed(limit) => limit,
+        }
+    }
+}
+
+/// The log has a cache of its own, so that a flush of all queues does not close its files.
+#[derive(Debug, Clone)]
+pub struct FileCaches {
+    pub(crate) queues: Arc<OpenFiles>,
+    pub(crate) log: Arc<OpenFiles>,
+}
+
+impl FileCaches {
+    pub(crate) fn new(limit: FileLimit) -> Self {
+        Self {
+            queues: Arc::new(OpenFiles::new(limit, QUEUE_DIVISOR)),
+            log: Arc::new(OpenFiles::new(limit, LOG_DIVISOR)),
+        }
+    }
+}
 
 /// Identifies a file by its sequence of files and the address of its first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,7 +62,8 @@ pub(crate) struct FileId {
 /// Open files. If there are too many, closes one that was not used recently ("second chance").
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
-    capacity: usize,
+    limit: FileLimit,
+    divisor: usize,
     next_owner: AtomicU64,
     clock: Mutex<Clock>,
 }
@@ -31,6 +73,7 @@ struct Clock {
     slots: Vec<Slot>,
     places: HashMap<FileId, usize>,
     hand: usize,
+    evictions: u64,
 }
 
 #[derive(Debug)]
@@ -41,13 +84,23 @@ struct Slot {
 }
 
 impl OpenFiles {
-    /// Keeps at most `capacity` files open, and at least one.
-    pub(crate) fn new(capacity: usize) -> Self {
+    fn new(limit: FileLimit, divisor: usize) -> Self {
         Self {
-            capacity: capacity.max(1),
+            limit,
+            divisor,
             next_owner: AtomicU64::new(0),
             clock: Mutex::default(),
         }
+    }
+
+    /// How many files are kept open at most.
+    pub(crate) fn capacity(&self) -> usize {
+        (self.limit.get() / self.divisor).max(1)
+    }
+
+    /// How many files were closed to make room for others.
+    pub(crate) fn evictions(&self) -> u64 {
+        self.clock.lock().evictions
     }
 
     /// A new number for a sequence of files.
@@ -71,11 +124,12 @@ impl OpenFiles {
             file,
             used: false,
         };
+        let capacity = self.capacity();
         // Closing may take long, so the file is dropped after the lock is released.
-        let _closed = self.clock.lock().insert(slot, self.capacity);
+        let _closed = self.clock.lock().insert(slot, capacity);
     }
 
-    /// Closes a file that is about to be deleted.
+    /// Closes a file that is no longer needed.
     pub(crate) fn forget(&self, id: FileId) {
         let _closed = self.clock.lock().remove(id);
     }
@@ -88,19 +142,17 @@ impl OpenFiles {
 }
 
 impl Clock {
-    fn insert(&mut self, slot: Slot, capacity: usize) -> Option<Slot> {
-        if let Some(&place) = self.places.get(&slot.id) {
-            return Some(std::mem::replace(&mut self.slots[place], slot));
+    /// Returns the files to close. There are several if the limit was lowered.
+    fn insert(&mut self, slot: Slot, capacity: usize) -> Vec<Slot> {
+        let mut closed = Vec::from_iter(self.remove(slot.id));
+        while self.slots.len() >= capacity {
+            let place = self.unused();
+            closed.extend(self.remove(self.slots[place].id));
+            self.evictions += 1;
         }
-        if self.slots.len() < capacity {
-            self.places.insert(slot.id, self.slots.len());
-            self.slots.push(slot);
-            return None;
-        }
-        let place = self.unused();
-        self.places.remove(&self.slots[place].id);
-        self.places.insert(slot.id, place);
-        Some(std::mem::replace(&mut self.slots[place], slot))
+        self.places.insert(slot.id, self.slots.len());
+        self.slots.push(slot);
+        closed
     }
 
     /// Moves the hand to a file that was not used since the last round.
@@ -137,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_number_of_open_files_is_limited_and_used_ones_are_kept() {
-        let files = OpenFiles::new(4);
+        let files = OpenFiles::new(FileLimit::Fixed(4), 1);
         let hot = FileId {
             owner: files.new_owner(),
             start: 0,
@@ -164,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_deleted_file_is_closed_and_the_others_stay_open() {
-        let files = OpenFiles::new(3);
+        let files = OpenFiles::new(FileLimit::Fixed(3), 1);
         for start in 0..3 {
             files.insert(FileId { owner: 1, start }, file());
         }
