@@ -10,7 +10,9 @@ use std::sync::Arc;
 use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
+use minimq_protocol::properties::{
+    MAX_PROPERTIES_LEN, Properties, PropertiesBuf, name as property,
+};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::sys_flag::message as message_flag;
 use minimq_protocol::{batch, name, perm};
@@ -19,7 +21,9 @@ use minimq_store::AppendMessage;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::dedup;
-use crate::log::records::{delay_place, illegal_message};
+use crate::log::records::{
+    delay_place, illegal_message, room_for_properties, room_in_file, shrink_to_fit,
+};
 use crate::metadata::Wanted;
 use crate::waiting::{due_of, refuse_timer};
 
@@ -69,7 +73,7 @@ pub(crate) struct Plan<'c> {
     pub(crate) count: usize,
     /// Its topic was made for it.
     pub(crate) made_topic: bool,
-    /// It was sent to a retry topic, and has no attempts left.
+    /// It was sent to a retry topic, and has no attempts left or no room for another one.
     pub(crate) is_dead_letter: bool,
     /// Its topic's `dedup.window`.
     pub(super) dedup_window_ms: Option<i64>,
@@ -130,11 +134,57 @@ impl Planner<'_> {
             made_topic: std::mem::take(&mut self.made_topic),
             header,
         };
-        if plan.header.batch {
-            self.batch(plan, sdk_peer.is_some(), scratch)
+        let mut plan = if plan.header.batch {
+            self.batch(plan, sdk_peer.is_some(), scratch)?
         } else {
-            self.single(plan, version, scratch)
+            self.single(plan, version, scratch)?
+        };
+        match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
+            Some(group) => self.fit_retry(&mut plan, group, scratch)?,
+            None => self.check_room_for_letter(&plan)?,
         }
+        Ok(plan)
+    }
+
+    /// Refuses a message whose dead letter would not fit into a log file.
+    fn check_room_for_letter(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
+        let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
+        if plan.properties.len() + origin_len <= room_in_file(&self.sends.store, plan.body) {
+            return Ok(());
+        }
+        let remark = format!(
+            "{} (the message and its dead letter must each fit into a log file of {} bytes: see mappedFileSizeCommitLog)",
+            illegal_message(self.config).remark,
+            self.sends.store.log().file_size()
+        );
+        Err(Refusal::new(response::MESSAGE_ILLEGAL, remark))
+    }
+
+    /// Makes a consumer's copy a dead letter at once if the properties that were added to it have no room.
+    fn fit_retry(
+        &self,
+        plan: &mut Plan<'_>,
+        group: &str,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), Refusal> {
+        let room = room_for_properties(&self.sends.store, plan.body);
+        if plan.properties.len() <= room {
+            return Ok(());
+        }
+        let sent = plan.header.properties.unwrap_or_default().as_bytes();
+        // A committed message keeps the mark of its transaction.
+        let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
+        let rest = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
+        if rest.as_str().len() > MAX_PROPERTIES_LEN {
+            return Err(illegal_message(self.config));
+        }
+        tracing::warn!(
+            group,
+            "a message has no room for the properties of a retry: it becomes a dead letter"
+        );
+        plan.properties = rewrite(rest.as_str().as_bytes(), &[], scratch)?.text;
+        plan.due_ms = None;
+        self.make_dead_letter(plan, group)
     }
 
     fn check_topic_rules(
@@ -433,14 +483,19 @@ impl Planner<'_> {
             .filter(|_| version >= RECONSUME_LIMIT_VERSION)
             .unwrap_or(settings.retry_max_times);
         if plan.header.reconsume_times.unwrap_or(0) >= limit {
-            plan.is_dead_letter = true;
-            let topic = name::dlq_topic(group);
-            self.sends
-                .metadata
-                .topic_or_create(&topic, 1, perm::READ | perm::WRITE, 0)?;
-            plan.topic = Cow::Owned(topic);
-            plan.queue_id = 0;
+            self.make_dead_letter(plan, group)?;
         }
+        Ok(())
+    }
+
+    fn make_dead_letter(&self, plan: &mut Plan<'_>, group: &str) -> Result<(), Refusal> {
+        plan.is_dead_letter = true;
+        let topic = name::dlq_topic(group);
+        self.sends
+            .metadata
+            .topic_or_create(&topic, 1, perm::READ | perm::WRITE, 0)?;
+        plan.topic = Cow::Owned(topic);
+        plan.queue_id = 0;
         Ok(())
     }
 

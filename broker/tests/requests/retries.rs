@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::SubscriptionGroupConfig;
-use minimq_protocol::code::request;
-use minimq_protocol::header::{ConsumerSendMsgBackRequest, TRANSACTION_COMMIT};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{ConsumerSendMsgBackRequest, LAST_ERROR, TRANSACTION_COMMIT};
+use minimq_protocol::message::MessageView;
 use minimq_testkit::wait::until_async;
 
 use super::support::{Harness, pull_request, records, send_request};
@@ -168,5 +169,110 @@ async fn delayed_messages_and_messages_without_a_queue_go_to_queues_that_consume
         readable(&broker, TX).await.len() == 12
     })
     .await;
+    broker.stop().await;
+}
+
+/// Sends a message whose properties leave so many bytes of their limit. Returns the value of its property `p`.
+async fn send_long(broker: &Harness, spare: usize) -> String {
+    let long = "k".repeat(32_767 - "p=,CLUSTER=C1".len() - spare);
+    broker.send("T", &[("p", &long)], "long").await;
+    broker.broker.settle().await;
+    long
+}
+
+async fn letters(broker: &Harness) -> Vec<MessageView> {
+    broker.broker.settle().await;
+    broker.messages("%DLQ%G", 0).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_without_room_for_a_retry_becomes_a_dead_letter_and_is_replayed() {
+    let broker = Harness::start(&[]).await;
+    let values = [send_long(&broker, 40).await, send_long(&broker, 0).await];
+    give_back(&broker).await;
+    let letters = letters(&broker).await;
+    let kept = letters
+        .iter()
+        .map(|letter| letter.properties().get("p").unwrap());
+    assert!(kept.eq(&values));
+
+    let replay = |offsets| {
+        Command::request(request::HANDLE_DEAD_LETTERS)
+            .with_ext("group", "G")
+            .with_ext("offsets", offsets)
+            .with_ext("replay", "true")
+    };
+    done(&broker, replay("0..1")).await;
+    broker.broker.settle().await;
+    let again = broker.messages(RETRY, 0).await.remove(0);
+    assert_eq!(again.properties().get("RETRY_TOPIC"), Some("T"));
+    assert_eq!(again.properties().get("p"), Some(&*values[0]));
+    let refused = broker.call(replay("1..2")).await;
+    assert!(
+        refused.remark().contains("dlq discard"),
+        "{}",
+        refused.remark()
+    );
+    broker.stop().await;
+}
+
+/// Ordered consumers send such copies, and so do those that choose their own delay.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumers_own_copy_without_room_becomes_a_dead_letter() {
+    let broker = with_messages().await;
+    let long = send_long(&broker, 40).await;
+    let copies = [("1", "DELAY"), ("1", "TIMER_DELAY_SEC"), ("16", "DELAY")];
+    for (index, (attempts, wait)) in copies.into_iter().enumerate() {
+        let properties = [
+            ("p", &*long),
+            ("RETRY_TOPIC", "T"),
+            ("CONSUME_START_TIME", "1800000000000"),
+            ("MAX_OFFSET", "13"),
+            (wait, "9"),
+        ];
+        let mut copy = send_request(RETRY, &properties, "long");
+        copy.ext.set("reconsumeTimes", attempts);
+        done(&broker, copy).await;
+        let letter = letters(&broker).await.remove(index);
+        assert_eq!(letter.properties().get("p"), Some(&*long));
+        assert_eq!(letter.properties().get("RETRY_TOPIC"), Some("T"));
+    }
+    let too_long = send_request(RETRY, &[("p", &"k".repeat(32_767))], "long");
+    assert_eq!(broker.call(too_long).await.code, response::MESSAGE_ILLEGAL);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_is_retried_after_max_message_size_was_lowered() {
+    let broker = Harness::start(&[]).await;
+    broker.send("T", &[], &"b".repeat(2000)).await;
+    let broker = broker.restart_as(&["maxMessageSize=1000"]).await;
+    give_back(&broker).await;
+    until_async("the retry", async || {
+        readable(&broker, RETRY).await.len() == 1
+    })
+    .await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_message_for_a_log_file_becomes_a_dead_letter() {
+    let broker = Harness::start(&["mappedFileSizeCommitLog=16384"]).await;
+    let mut body = "b".repeat(16_300);
+    while broker.call(send_request("T", &[], &body)).await.code == response::MESSAGE_ILLEGAL {
+        body.pop();
+    }
+    broker.broker.settle().await;
+    let at = broker.messages("T", 0).await[0].physical_offset();
+    let group = "g".repeat(120);
+    let back = Command::request(request::CONSUMER_SEND_MSG_BACK)
+        .with_ext("offset", &at.to_string())
+        .with_ext("group", &group)
+        .with_ext("delayLevel", "1")
+        .with_ext(LAST_ERROR, &"e".repeat(200));
+    done(&broker, back).await;
+    broker.broker.settle().await;
+    let letters = broker.messages(&format!("%DLQ%{group}"), 0).await;
+    assert_eq!(letters[0].properties().get("RETRY_TOPIC"), Some("T"));
     broker.stop().await;
 }

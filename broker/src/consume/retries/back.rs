@@ -12,7 +12,8 @@ use minimq_store::{AppendMessage, Author};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::records::{
-    append_one, append_refusal, copy_of, delay_place, first_topic, with_properties,
+    append_one, append_refusal, copy_of, delay_place, first_topic, room_for_properties,
+    shrink_to_fit, with_properties,
 };
 use crate::metadata::retry_topic_flag;
 use crate::waiting::fits;
@@ -102,7 +103,7 @@ impl Retries {
         let limit = request
             .max_reconsume_times
             .unwrap_or(settings.retry_max_times);
-        let dead = message.reconsume_times() >= limit || request.delay_level < 0;
+        let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
         let level = match request.delay_level {
             0 => message.reconsume_times().saturating_add(3),
             level => level,
@@ -125,37 +126,68 @@ impl Retries {
         if !perm::is_writable(topic.perm) && !is_exhausted {
             return Err(forbidden(format!("topic[{retry_topic}]")));
         }
-        let (target, queue_id) = if dead {
-            let topic = name::dlq_topic(group);
-            self.metadata.topic_or_create(&topic, 1, READ_WRITE, 0)?;
-            (topic, 0)
-        } else if name::group_of_retry_topic(&retry_topic) != Some(group)
+        if !is_last_attempt
+            && name::group_of_retry_topic(&retry_topic) != Some(group)
             && matches!(attempts, Attempts::OneMore)
             && self.clients.subscribes(group, &retry_topic) != Some(true)
         {
             return Err(Refusal::error(format!(
                 "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
             )));
-        } else {
-            (retry_topic, self.metadata.any_queue(&topic))
-        };
-        let copy = Redelivery {
+        }
+        let mut copy = Redelivery {
             message: &message,
-            target: &target,
-            queue_id,
-            level: if dead { 0 } else { level },
+            target: &retry_topic,
+            queue_id: if is_last_attempt {
+                0
+            } else {
+                self.metadata.any_queue(&topic)
+            },
+            level,
             attempts,
+            error: request.error,
         };
-        let mut properties = copy.properties(self);
-        if let Some(text) = request.error {
-            properties = with_error(properties, text);
+        let lacks_room = !is_last_attempt
+            && copy.properties(self).as_str().len()
+                > room_for_properties(&self.store, message.body());
+        let is_replay = matches!(attempts, Attempts::AsBefore);
+        let dead = is_last_attempt || lacks_room && !is_replay;
+        if dead || lacks_room {
+            // A delay takes further properties.
+            copy.level = 0;
+        }
+        let dlq_topic = name::dlq_topic(group);
+        if dead {
+            self.metadata
+                .topic_or_create(&dlq_topic, 1, READ_WRITE, 0)?;
+            (copy.target, copy.queue_id) = (&dlq_topic, 0);
+        }
+        if dead && lacks_room {
+            tracing::warn!(
+                group,
+                offset = request.offset,
+                "a message has no room for the properties of a retry: it becomes a dead letter"
+            );
+        }
+        let properties = shrink_to_fit(copy.properties(self).properties(), |len| {
+            fits(&message, copy.target, len, &self.store)
+        });
+        if !dead && properties.properties().get(property::RETRY_TOPIC).is_none() {
+            return Err(Refusal::error(format!(
+                "the dead letter at offset {} has no room in its properties to name its topic, so it cannot be replayed: read it \
+                 from {dlq_topic}, and remove it with `mqadmin dlq discard`",
+                message.queue_offset()
+            )));
         }
         let append = || {
-            let stored = append_one(
-                &self.store,
-                Author::Producer,
-                copy.to_append(self, &properties),
-            );
+            // `maxMessageSize` may have been lowered since the message was taken.
+            let is_oversized = message.body().len() as i64 > config.store.max_message_size;
+            let author = if is_oversized && self.log.refuse_messages().is_ok() {
+                Author::Timer
+            } else {
+                Author::Producer
+            };
+            let stored = append_one(&self.store, author, copy.to_append(self, &properties));
             stored.map_err(|error| {
                 let Refusal { remark, kind, .. } = append_refusal(&self.store, &config, &error);
                 Refusal {
@@ -169,7 +201,7 @@ impl Retries {
             let append = || append().inspect(|_| self.stats.became_dead_letter(topic, group));
             self.store_letter_once(group, &message, properties.properties(), append)?
         } else {
-            self.metadata.keep_retries_of(topic, &target)?;
+            self.metadata.keep_retries_of(topic, &retry_topic)?;
             append()?.end().get()
         };
         self.stats.sent_back(topic, group);
@@ -185,6 +217,7 @@ struct Redelivery<'c> {
     /// 0: at once.
     level: i32,
     attempts: Attempts,
+    error: Option<&'c str>,
 }
 
 impl Redelivery<'_> {
@@ -226,21 +259,11 @@ impl Redelivery<'_> {
             added.push((property::REAL_TOPIC, self.target));
             added.push((property::REAL_QID, &queue_id));
         }
-        let mut properties = with_properties(old, &added);
-        // A message that cannot become a dead letter would block its queue for ever. So a letter does without the additions that
-        // have no room, beginning with the last and least needed one.
-        while self.level == 0
-            && !fits(
-                self.message,
-                self.target,
-                properties.as_str().len(),
-                &retries.store,
-            )
-            && added.pop().is_some()
-        {
-            properties = with_properties(old, &added);
+        let properties = with_properties(old, &added);
+        match self.error {
+            Some(text) => with_error(properties, text),
+            None => properties,
         }
-        properties
     }
 
     fn to_append<'m>(

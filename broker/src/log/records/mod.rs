@@ -1,5 +1,7 @@
 //! Makes, appends and reads single records of the commit log, and the refusals for those that cannot be stored.
 
+mod room;
+
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::task::Poll;
@@ -20,6 +22,8 @@ use minimq_store::{
 
 use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
+
+pub(crate) use room::{room_for_properties, room_in_file, shrink_to_fit};
 
 /// How long a read waits for room in the commit log before its sends are refused.
 pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(5);
