@@ -22,10 +22,12 @@ fn attributes_of_a_topic_are_changed_only_when_they_are_named() {
     lab.ok(&format!("{update} -r 9 --patch"));
     lab.ok("updateTopicPerm -b broker-a -t Typed -p 4");
     lab.ok(&format!("{update} -a -message.type --dry-run"));
-    let both = lab.ok(&format!("{update} --attributes +reserve.time=-1"));
+    let both = lab.line(&format!("{update} --attributes +reserve.time=-1"));
     assert!(
-        both.contains("{message.type=FIFO, reserve.time=-1}"),
-        "{both}"
+        both.status == 0
+            && both.err.contains("for ever")
+            && both.out.contains("{message.type=FIFO, reserve.time=-1}"),
+        "{both:?}"
     );
     let removed = lab.ok(&format!("{update} -a -message.type,-reserve.time"));
     assert!(removed.contains("attributes={}"), "{removed}");

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use minimq_protocol::internal::health::{Impact, ProblemList};
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -91,6 +91,20 @@ fn takes_open_metrics(request: &Request) -> bool {
         .any(|kinds| kinds.contains(OPEN_METRICS))
 }
 
+/// How the line of a problem begins.
+fn prefix_of(problem: &Problem) -> &'static str {
+    use ProblemKind::{Elections, Proxy, Registration, Replication, Sends, Server};
+    match (problem.impact, problem.kind) {
+        (Impact::NotReady, _) => "",
+        // These parts are degraded only while servers do not reach each other.
+        (Impact::Degraded, Elections | Proxy | Registration | Replication | Sends | Server) => {
+            "waiting for other servers: "
+        }
+        (Impact::Degraded, _) => "degraded: ",
+        (Impact::Warning, _) => "warning: ",
+    }
+}
+
 /// A line for each problem.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
@@ -98,11 +112,7 @@ fn readiness(list: &ProblemList) -> Response {
         text.push_str("ok\n");
     }
     for problem in &list.problems {
-        let prefix = match problem.impact {
-            Impact::NotReady => "",
-            Impact::Degraded => "waiting for other servers: ",
-            Impact::Warning => "warning: ",
-        };
+        let prefix = prefix_of(problem);
         text += &format!("{prefix}{}\n", escape_line(&problem.reason));
     }
     let status = if list.is_ready() {
@@ -163,5 +173,22 @@ async fn figures(shared: Arc<Shared>, open_metrics: bool) -> Response {
             let why = "the metrics could not be written, see the log\n";
             Response::text("500 Internal Server Error", why)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_does_not_wait_for_others_to_repair_its_own_parts() {
+        let prefix = |kind| prefix_of(&Problem::new(Impact::Degraded, kind, "why"));
+        for kind in [ProblemKind::Archive, ProblemKind::Store, ProblemKind::Disk] {
+            assert_eq!(prefix(kind), "degraded: ");
+        }
+        assert_eq!(
+            prefix(ProblemKind::Elections),
+            "waiting for other servers: "
+        );
     }
 }

@@ -43,6 +43,10 @@ pub(crate) enum Risk {
     HiddenMessages { summary: String },
     #[error("messages would no longer be kept for {}", text::hours(*old_hours))]
     ShorterTime { old_hours: i64 },
+    #[error(
+        "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d"
+    )]
+    NoUnlimitedTime { hours: i64 },
     #[error("{set} is down or does not tell, and may keep messages for longer now")]
     UnknownTime { set: String },
     #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same key. To keep the order, {}",
@@ -76,6 +80,7 @@ impl Risk {
             (
                 Self::MovedKeys { .. }
                 | Self::NoOrderConfig
+                | Self::NoUnlimitedTime { .. }
                 | Self::ClosedOrderedSet { .. }
                 | Self::StillPaused
                 | Self::UnorderedGroup,
@@ -102,7 +107,9 @@ impl Risk {
                 &["writeQueueNums"]
             }
             Self::FewerQueues { .. } | Self::HiddenMessages { .. } => &["readQueueNums"],
-            Self::ShorterTime { .. } | Self::UnknownTime { .. } => &["attributes", "reserve.time"],
+            Self::ShorterTime { .. } | Self::UnknownTime { .. } | Self::NoUnlimitedTime { .. } => {
+                &["attributes", "reserve.time"]
+            }
             Self::ClosedOrderedSet { .. } => &["perm"],
             Self::NoOrderConfig => &["order"],
             Self::NoRetryQueue => &["retryQueueNums"],

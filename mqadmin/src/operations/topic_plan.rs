@@ -96,6 +96,14 @@ impl TopicPlan<'_> {
         for (set, before) in self.before {
             risks.extend(self.shorter_time(cx, set, before).await);
         }
+        if let Some(hours @ (-1 | 0)) = self.hours
+            && self
+                .before
+                .values()
+                .all(|before| reserve_hours(before) != Some(hours))
+        {
+            risks.push(Risk::NoUnlimitedTime { hours });
+        }
         risks.extend(self.closed_ordered_sets(cx).await);
         if self.is_paused(cx).await {
             risks.push(Risk::StillPaused);
