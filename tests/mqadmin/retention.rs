@@ -345,3 +345,33 @@ fn neither_an_import_nor_a_habit_from_kafka_shortens_the_time() {
     assert!(lab.fails(&format!("{update}=-1"), 1).contains("for ever"));
     assert_eq!(status(&lab)["topics"][0]["hours"], 876_000);
 }
+
+#[test]
+fn a_new_topic_with_a_time_of_minus_one_gets_a_warning() {
+    let run = Lab::shared().line("topic create NotForEver --set reserve.time=-1");
+    assert!(
+        run.status == 0 && run.err.contains("only for fileReservedTime"),
+        "{run:?}"
+    );
+}
+
+#[test]
+fn a_topic_that_a_stopped_group_has_dropped_raises_no_alarm() {
+    let lab = Lab::start(&[], 1);
+    for topic in ["Old", "New"] {
+        lab.topic(topic, 1);
+        lab.send(topic, "read", "");
+        lab.ok(&format!("topic consume {topic} -g billing --max 1"));
+    }
+    lab.send("Old", "purged", "");
+    lab.ok("topic purge Old --yes");
+    lab.send("Old", "kept", "");
+    lab.send("New", "unread", "");
+    let described = lab.ok("group describe billing");
+    assert!(described.contains("Old"), "{described}");
+    let health = lab.line("cluster health");
+    assert!(
+        health.out.contains("1 message waits") && !health.out.contains("lost"),
+        "{health:?}"
+    );
+}

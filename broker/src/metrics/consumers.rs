@@ -68,8 +68,8 @@ impl Progress {
     }
 }
 
-/// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has other subscriptions
-/// now, those with subscriptions, and retry topics in which messages wait.
+/// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has dropped the
+/// topic, those with subscriptions, and retry topics in which messages wait.
 fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
@@ -77,8 +77,8 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
         .filter_map(|key| key.split_once('@'))
         .filter(|(_, group)| !name::is_system_group(group))
         .filter(|(topic, group)| {
-            let subscribes = broker.clients.subscribes(group, topic);
-            subscribes.unwrap_or_else(|| broker.groups.get(group).is_some())
+            let exists = broker.clients.is_online(group) || broker.groups.contains(group);
+            exists && !broker.positions.has_dropped(group, topic)
         })
         .map(|(topic, group)| (topic.to_owned(), group.to_owned()))
         .collect();

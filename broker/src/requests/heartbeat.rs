@@ -130,6 +130,9 @@ pub(crate) fn heartbeat(
             group: group.to_owned(),
             subscription: journal_form(subscription).into(),
         }));
+        if changed.membership {
+            broker.positions.record_dropped_topics(group);
+        }
         if changed.duplicate_id {
             tracing::warn!(
                 group, client = %member.client_id, peer = %connection.peer(),

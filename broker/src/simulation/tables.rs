@@ -18,6 +18,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         account_quotas,
         offsets,
         late_starts,
+        dropped_topics,
         locks,
         delay,
         ended,
@@ -53,6 +54,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         .chain(catalog.items())
         .chain(account_quotas.items())
         .chain(late_starts.items())
+        .chain(dropped_topics.items())
         .chain(received.items(usize::MAX))
         .flatten()
         .chain(timers.changes())

@@ -12,6 +12,7 @@ use minimq_protocol::body::{
 use super::archive_change::{ArchiveEdit, Owner};
 use super::catalog_copy::CopyEdit;
 use super::disguised::{disguise, reveal};
+use super::dropped_topics::DroppedTopic;
 use super::expiry_terms::ExpiryEdit;
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
@@ -57,6 +58,7 @@ pub(crate) enum Change {
         topic: Option<String>,
     },
     LateStart(LateStart),
+    DroppedTopic(DroppedTopic),
     /// A queue gets a lock holder, or loses it.
     Lock {
         group: String,
@@ -151,7 +153,10 @@ impl Change {
         }
         let mut out = Out(out);
         match self {
-            Self::Expiry(_) | Self::LateStart(_) | Self::QueueEnds { .. } => {
+            Self::Expiry(_)
+            | Self::LateStart(_)
+            | Self::DroppedTopic(_)
+            | Self::QueueEnds { .. } => {
                 unreachable!("it is stored in disguise")
             }
             Self::Topic(version, topic) => out.kind(1).version(version).bytes(&topic.to_wire()),

@@ -1,12 +1,14 @@
-//! Five changes are stored as changes of another kind, under a name that nothing real can have. Earlier releases apply those without
+//! Six changes are stored as changes of another kind, under a name that nothing real can have. Earlier releases apply those without
 //! harm, where an unknown kind would make them give up the journal.
 //!
-//! Their bytes are released, and stay. A further change that readers may ignore is a [`Change::Optional`].
+//! Their bytes are released, and stay. A further change that readers may ignore is a [`Change::Optional`], once no member of a set
+//! can run 0.1.4.
 
 use minimq_archive::QueueRange;
 
 use super::archive_change::ArchiveEdit;
 use super::change::Change;
+use super::dropped_topics::DroppedTopic;
 use super::expiry_terms::ExpiryEdit;
 use super::late_starts::LateStart;
 
@@ -14,6 +16,8 @@ use super::late_starts::LateStart;
 pub(crate) const QUEUE_ENDS: &str = "minimq.queueEnds";
 /// The group whose deleted offsets are a late start.
 const LATE_START: &str = "minimq.lateStart";
+/// The group whose deleted offsets are a dropped topic.
+const DROPPED_TOPIC: &str = "minimq.droppedTopic";
 /// Begins the name of a deleted filter that is an edit of the terms of expiry.
 const EXPIRY: &str = "minimq.expiry ";
 /// Ends the name of a topic whose floor is a purge of the archive.
@@ -21,7 +25,7 @@ const PURGED: &str = ".purged";
 /// Ends the name of a topic whose deleted segments are messages that the archive has lost or regained.
 const LOST: &str = ".lost";
 
-/// The change that is stored in the place of this one, if it is one of the five.
+/// The change that is stored in the place of this one, if it is one of the six.
 pub(super) fn disguise(change: &Change) -> Option<Change> {
     Some(match change {
         Change::QueueEnds { topic, ends } => Change::Offsets {
@@ -32,6 +36,10 @@ pub(super) fn disguise(change: &Change) -> Option<Change> {
         Change::LateStart(start) => Change::OffsetsDeleted {
             group: LATE_START.to_owned(),
             topic: Some(start.to_text()),
+        },
+        Change::DroppedTopic(dropped) => Change::OffsetsDeleted {
+            group: DROPPED_TOPIC.to_owned(),
+            topic: Some(dropped.to_text()),
         },
         Change::Expiry(edit) => Change::FilterDeleted(format!("{EXPIRY}{}", edit.to_text()), 0),
         Change::Archive { topic, edit } => match edit {
@@ -68,6 +76,9 @@ pub(super) fn reveal(stored: &Change) -> Option<Change> {
         },
         Change::OffsetsDeleted { group, topic } if group == LATE_START => {
             Change::LateStart(LateStart::parse(topic.as_deref()?)?)
+        }
+        Change::OffsetsDeleted { group, topic } if group == DROPPED_TOPIC => {
+            Change::DroppedTopic(DroppedTopic::parse(topic.as_deref()?)?)
         }
         Change::FilterDeleted(name, _) => {
             Change::Expiry(ExpiryEdit::parse(name.strip_prefix(EXPIRY)?)?)

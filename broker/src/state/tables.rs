@@ -12,6 +12,7 @@ use super::catalog_copy::CatalogCopy;
 use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
+use super::dropped_topics::DroppedTopics;
 use super::ended::Ended;
 use super::expiry_terms::ExpiryTerms;
 use super::finished_timers::FinishedTimers;
@@ -36,6 +37,7 @@ pub(crate) struct Tables {
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) late_starts: LateStarts,
+    pub(crate) dropped_topics: DroppedTopics,
     pub(crate) locks: Arc<QueueLocks>,
     pub(crate) delay: Arc<DelayQueue>,
     pub(crate) ended: Ended,
@@ -58,6 +60,7 @@ impl Tables {
             account_quotas: AccountQuotas::default(),
             offsets: Arc::default(),
             late_starts: LateStarts::default(),
+            dropped_topics: DroppedTopics::default(),
             locks: Arc::default(),
             delay: Arc::default(),
             ended: Ended::default(),
@@ -76,6 +79,7 @@ impl Tables {
                 // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
                 self.offsets.remove_topic(&topic);
                 self.late_starts.remove_topic(&topic);
+                self.dropped_topics.remove_topic(&topic);
                 self.floors.topic_deleted(&topic);
                 self.archived.delete_topic(&topic);
                 self.received.forget(None, Some(&topic));
@@ -104,9 +108,11 @@ impl Tables {
             Change::OffsetsDeleted { group, topic } => {
                 self.offsets.remove(&group, topic.as_deref());
                 self.late_starts.remove(&group, topic.as_deref());
+                self.dropped_topics.remove(&group, topic.as_deref());
                 self.received.forget(Some(&group), topic.as_deref());
             }
             Change::LateStart(start) => self.late_starts.set(start),
+            Change::DroppedTopic(dropped) => self.dropped_topics.set(dropped),
             Change::Lock {
                 group,
                 queue,
@@ -209,6 +215,7 @@ impl Tables {
             .chain(self.received.items(most_queues))
             .chain(offsets)
             .chain(self.late_starts.items())
+            .chain(self.dropped_topics.items())
             .chain(locks)
             .chain(self.account_quotas.items())
             .chain(filters.map(|change| vec![change]))
@@ -262,6 +269,7 @@ impl Tables {
         self.offsets.swap(&other.offsets);
         self.received.swap(&other.received);
         self.late_starts.swap(&other.late_starts);
+        self.dropped_topics.swap(&other.dropped_topics);
         self.locks.swap(&other.locks);
         self.delay.replace(other.delay.to_wrapper());
         self.ended.swap(&other.ended);

@@ -1,11 +1,13 @@
 //! Messages that go unread show as lost for their group, and not as lag.
 
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
 use minimq_protocol::internal::LOST_MESSAGES;
 
 use super::floors::{lag, purge};
 use super::journal::{commit, done};
 use super::receiving::pop;
-use super::support::{Harness, WITH_METRICS, pull_request, records};
+use super::support::{Harness, WITH_METRICS, consumer, new_client, pull_request, records};
 use super::timers::{DAY, RETENTION, Time, clean, fill};
 
 const ALL: (&str, &str) = ("TAG", "*");
@@ -73,6 +75,55 @@ async fn a_group_that_passes_purged_messages_has_lost_them_but_a_new_one_has_not
     broker.call(pull_request("New", "T", 0, ALL)).await;
     for (group, count) in [("G", 3), ("R", 5), ("New", 0)] {
         assert_eq!(lost(&broker, group).await, count, "{group}");
+    }
+    broker.stop().await;
+}
+
+/// How many messages of T a group has lost, after a tool has looked at the group.
+async fn lost_by_now(broker: &Harness, group: &str) -> i64 {
+    let stats = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
+    done(broker, stats).await;
+    lost(broker, group).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_loses_nothing_of_a_dropped_topic_until_it_returns_there() {
+    let broker = with_readers(&Time::new()).await;
+    for group in ["G", "R"] {
+        broker.register_consumer(group, "New", ALL, 1).await;
+    }
+    done(&broker, purge("T")).await;
+    let broker = broker.restart().await;
+    for group in ["G", "R"] {
+        assert_eq!(lost_by_now(&broker, group).await, 0, "{group}");
+    }
+
+    // G consumes without a heartbeat.
+    done(&broker, commit("G", "T", 3)).await;
+    broker.register_consumer("R", "T", ALL, 2).await;
+    let broker = broker.restart().await;
+    for (group, count) in [("G", 2), ("R", 5)] {
+        assert_eq!(lost_by_now(&broker, group).await, count, "{group}");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_one_of_two_members_nor_a_reader_of_dead_letters_drops_a_topic() {
+    let broker = with_readers(&Time::new()).await;
+    let (other, _) = new_client();
+    let beat =
+        Command::request(request::HEART_BEAT).with_body(consumer("G", "T", ALL, 1).to_wire());
+    other
+        .call(&broker.addr, beat, std::time::Duration::from_secs(20))
+        .await
+        .unwrap();
+    broker.register_consumer("G", "New", ALL, 2).await;
+    broker.register_consumer("R", "%DLQ%R", ALL, 1).await;
+    let broker = broker.restart().await;
+    done(&broker, purge("T")).await;
+    for (group, count) in [("G", 3), ("R", 5)] {
+        assert_eq!(lost_by_now(&broker, group).await, count, "{group}");
     }
     broker.stop().await;
 }

@@ -6,8 +6,9 @@ use minimq_client::Error;
 use minimq_protocol::body::{
     ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue, OffsetWrapper,
 };
-use minimq_protocol::code::response;
-use minimq_protocol::name;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
+use minimq_protocol::{Command, name};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -65,6 +66,21 @@ pub(crate) fn behind(offsets: &OffsetWrapper) -> i64 {
     offsets
         .broker_offset
         .saturating_sub(offsets.consumer_offset)
+}
+
+/// A stopped group's lag at a master, without the topics that it has dropped. `None` if the master does not say.
+pub(crate) async fn subscribed_lag(cx: &Context, master: &str, group: &str) -> Option<i64> {
+    let request = Command::request(request::GET_CONSUME_STATS)
+        .with_ext("consumerGroup", group)
+        .with_ext(WITHOUT_DROPPED_FIELD, "true");
+    let answer = cx
+        .admin
+        .raw(master, request)
+        .await
+        .ok()
+        .filter(|answer| answer.code == response::SUCCESS)?;
+    let stats = ConsumeStats::from_json(&answer.body).ok()?;
+    Some(stats.offset_table.values().map(behind).sum())
 }
 
 /// What one broker reports about a group.

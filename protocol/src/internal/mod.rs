@@ -25,6 +25,9 @@ pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 /// Begins the keys of a broker's runtime table, and the fields of answer 208, that count the messages which a group has lost. `TOPIC@GROUP` follows.
 pub const LOST_MESSAGES: &str = "lostMessages.";
 
+/// In request 208: leaves out the topics that the last members of a stopped group no longer subscribed.
+pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
+
 /// In a request for the members of a group: names a topic whose subscriptions the broker is to compare. The answer then lists no
 /// members, and has [`MISMATCH_FIELD`] if they differ.
 pub const COMPARE_FIELD: &str = "compareTopic";

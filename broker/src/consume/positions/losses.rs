@@ -99,8 +99,11 @@ impl Positions {
         if self.config.get().is_slave() {
             return;
         }
+        for group in self.clients.consumer_groups() {
+            self.record_dropped_topics(&group);
+        }
         for (group, topic, queues) in self.offsets.all() {
-            if self.clients.subscribes(&group, &topic) != Some(false) {
+            if !self.has_dropped(&group, &topic) {
                 for &queue_id in queues.keys() {
                     self.count_deleted(GroupQueue::new(&group, &topic, queue_id));
                 }

@@ -2,6 +2,7 @@
 
 mod by_time;
 mod commit;
+mod dropped_topics;
 mod fewer_queues;
 mod losses;
 mod new_queues;

@@ -145,6 +145,7 @@ fn subject(change: &Change) -> String {
             format!("the deletion of offsets of group {group:?}")
         }
         Change::LateStart(start) => format!("the start of group {:?}", start.group),
+        Change::DroppedTopic(dropped) => format!("the topics of group {:?}", dropped.group),
         Change::Lock { group, .. } => format!("locks of group {group:?}"),
         Change::Filter { group, .. } => format!("the SQL filter of group {group:?}"),
         Change::Received { group, .. } => format!("messages in flight of group {group:?}"),

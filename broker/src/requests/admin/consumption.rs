@@ -13,6 +13,7 @@ use minimq_protocol::header::{
     GetConsumeStatsInBroker, GetConsumeStatsRequest, GetTopicStatsInfoRequest,
     QueryCorrectionOffsetRequest,
 };
+use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 
 use crate::base::Refusal;
 use crate::consume::positions::GroupQueue;
@@ -47,6 +48,11 @@ fn has_left(broker: &Broker, group: &str, topic: &str) -> bool {
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
 }
 
+/// Whether a topic is listed only because the group has no members now.
+fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
+    broker.clients.subscribes(group, topic).is_none() && broker.positions.has_dropped(group, topic)
+}
+
 /// A group's place in the first `queues` queues of a topic.
 fn add_progress(
     broker: &Broker,
@@ -55,10 +61,14 @@ fn add_progress(
     queues: i32,
     table: &mut BTreeMap<MessageQueue, OffsetWrapper>,
 ) {
+    let counts_losses = !was_dropped(broker, group, topic);
     for queue_id in 0..queues {
         // What no longer shows as lag has to show as lost at once.
-        let queue = GroupQueue::new(group, topic, queue_id);
-        broker.positions.count_deleted(queue);
+        if counts_losses {
+            broker
+                .positions
+                .count_deleted(GroupQueue::new(group, topic, queue_id));
+        }
         let max = broker.store.reader().max_offset(topic, queue_id).get();
         // A consumer may commit any offset. Tools subtract it from the end, and a lag is never negative.
         let consumed = match broker.positions.received_figures(group, topic, queue_id) {
@@ -100,7 +110,9 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        if has_left(broker, group, &topic) || !rights.sees(group, &topic) {
+        let is_left_out =
+            request.ext.contains(WITHOUT_DROPPED_FIELD) && was_dropped(broker, group, &topic);
+        if is_left_out || has_left(broker, group, &topic) || !rights.sees(group, &topic) {
             continue;
         }
         let queues = queues_in_use(&settings);

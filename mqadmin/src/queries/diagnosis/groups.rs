@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters;
 use crate::queries::one_queue::{first_unfinished, message_at, named};
-use crate::queries::progress::{GroupProgress, all_groups};
+use crate::queries::progress::{GroupProgress, all_groups, subscribed_lag};
 use crate::text;
 
 /// Limit of the groups whose members are asked for their queues. That takes a request to every member.
@@ -52,8 +52,21 @@ pub(super) async fn examine(
                 .any(|master| text.contains(&master.place.addr))
         })
         .collect();
-    for group in &groups {
-        if group.clients.is_empty() && group.queues > 0 && group.diff > 0 {
+    let stopped = Vec::from_iter(
+        groups
+            .iter()
+            .filter(|group| group.clients.is_empty() && group.diff > 0),
+    );
+    let lags = cx.all(&stopped, async |group| {
+        let mut lag = 0;
+        for master in masters {
+            lag += subscribed_lag(cx, &master.place.addr, &group.group).await?;
+        }
+        Some(lag)
+    });
+    for (group, lag) in stopped.iter().zip(lags.await) {
+        let lag = lag.unwrap_or(group.diff);
+        if lag > 0 {
             found.push(
                 finding(
                     Severity::Warning,
@@ -61,7 +74,7 @@ pub(super) async fn examine(
                     format!(
                         "group {}: {}",
                         group.group,
-                        text::count_as(group.diff, "message waits", "messages wait")
+                        text::count_as(lag, "message waits", "messages wait")
                     ),
                     "no member is connected to any master",
                     "start a consumer, or delete the group with `mqadmin group delete GROUP`",

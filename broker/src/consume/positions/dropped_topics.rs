@@ -1,0 +1,69 @@
+//! A group keeps its offsets in a topic that its members no longer subscribe. Such a topic raises no alarm. Subscriptions end with
+//! their connections, so the journal remembers it for the times when the group has no members.
+
+use std::collections::HashSet;
+
+use minimq_common::acl::internal::is_topic_of_group;
+use minimq_protocol::name;
+
+use crate::state::{Change, DroppedTopic, Queues};
+
+use super::Positions;
+
+impl Positions {
+    /// Whether the members of a group subscribe only other topics, or its last members did.
+    pub(crate) fn has_dropped(&self, group: &str, topic: &str) -> bool {
+        if let Some(subscribes) = self.clients.subscribes(group, topic) {
+            return !subscribes;
+        }
+        let recorded = self.log.tables().dropped_topics.offset_sum(group, topic);
+        recorded.is_some() && recorded == self.offset_sum(group, topic)
+    }
+
+    /// Brings the journal up to date with the present members of a group. A refusal is ignored, since this is repeated regularly.
+    pub(crate) fn record_dropped_topics(&self, group: &str) {
+        let changes = self.changes_of_dropped_topics(group);
+        if !changes.is_empty()
+            && let Ok(mut writer) = self.log.writer()
+        {
+            let _ = writer.write(changes);
+        }
+    }
+
+    fn changes_of_dropped_topics(&self, group: &str) -> Vec<Change> {
+        let members = self.clients.members_of(group);
+        let topics = members.iter().flat_map(|member| &*member.topics);
+        let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
+        // Members that pull by themselves may name no topic, and one that reads dead letters is not the service.
+        let can_drop = !subscribed.iter().all(|topic| is_topic_of_group(topic));
+        let change = |topic: String| {
+            // Members that receive get their retries without subscribing them.
+            let offset_sum =
+                if subscribed.contains(&*topic) || topic.starts_with(name::RETRY_PREFIX) {
+                    None
+                } else if can_drop {
+                    self.offset_sum(group, &topic)
+                } else {
+                    return None;
+                };
+            let recorded = self.log.tables().dropped_topics.offset_sum(group, &topic);
+            (offset_sum != recorded).then(|| {
+                Change::DroppedTopic(DroppedTopic {
+                    group: group.to_owned(),
+                    topic,
+                    offset_sum,
+                })
+            })
+        };
+        self.offsets
+            .topics_of(group)
+            .into_iter()
+            .filter_map(change)
+            .collect()
+    }
+
+    fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
+        let sum = |queues: &Queues| queues.values().copied().fold(0, i64::wrapping_add);
+        self.offsets.look(group, topic, sum)
+    }
+}
