@@ -325,7 +325,7 @@ fn start(options: &Options) -> Result<(), String> {
         let shutdown = Shutdown::new();
         shutdown.on_signals().map_err(|error| format!("cannot listen for signals: {error}"))?;
         if options.name_servers > 1 && options.replicas > 1 {
-            println!("the name servers elect the masters, which takes about 10 s");
+            ready::announce("the name servers elect the masters, which takes about 10 s");
         }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
         if let Some(file) = &options.apply {
@@ -349,11 +349,11 @@ fn start(options: &Options) -> Result<(), String> {
         };
         let console = if options.no_console { None } else { start_console(cluster.name_server(), console_port, tls, security.has_access_control) };
         if is_enforced {
-            println!("TLS is enforced: add --tls to the commands below");
+            ready::announce("TLS is enforced: add --tls to the commands below");
         }
         ready::announce(describe(&cluster, console.as_ref(), begin));
         shutdown.requested().await;
-        println!("stopping");
+        ready::announce("stopping");
         drop(console);
         cluster.stop_checked().await
     })

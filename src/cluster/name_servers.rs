@@ -1,17 +1,20 @@
 //! The name servers of a cluster: one, or several that elect the masters of broker sets.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::{Config, Sources};
+use minimq_namesrv::consensus::LogError;
 use minimq_namesrv::internal::{self, Embedding, InNode};
 use minimq_namesrv::{Running, StartError};
 use minimq_remoting::address::reserve;
 
 use super::security::Settings;
 use super::{ClusterError, Ports};
+use crate::data::DataError;
 
 const RAFT_FOLDER: &str = "controller";
 
@@ -74,7 +77,18 @@ pub(crate) fn start(
         let metrics = if index == 0 { ports.metrics(None) } else { 0 };
         start_one(index, &addresses, metrics, folder, setup)
     };
-    (0..count).map(start).collect()
+    let started: Result<_, _> = (0..count).map(start).collect();
+    started.map_err(|error| match error {
+        // The name server's own remedy names keys that a cluster does not take.
+        ClusterError::NameServer(StartError::Consensus(LogError::InUse { .. })) => {
+            let reason = "another broker has this store open: stop that cluster, or choose another folder with --data";
+            ClusterError::Data(DataError::Io {
+                path: folder.to_owned(),
+                source: io::Error::new(io::ErrorKind::ResourceBusy, reason),
+            })
+        }
+        error => error,
+    })
 }
 
 /// Starts the name server that listens on `addresses[index]`, with this port for metrics.
