@@ -242,3 +242,22 @@ fn an_upgrade_names_the_ignored_keys_that_could_cost_messages_and_obeys_the_othe
     machines.undergo(Event::Restart, Deployment::Laptop);
     assert_eq!(machines.first_broker_keys()["fileReservedTime"], "1");
 }
+
+#[test]
+fn a_start_names_a_misspelt_variable() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
+    command.args("--memory --port 0 --no-console --no-proxy --filter-servers 0".split(' '));
+    let misspelt = ["MINIMQ_FILE_RESERVED_TIME", "MINIMQ_MAXTOPCS"];
+    let of_others = [
+        "MINIMQ_ACCESS_KEY",
+        "MINIMQ_SECRET_KEY",
+        "MINIMQ_SERVICE_PORT",
+    ];
+    command.envs(misspelt.iter().chain(&of_others).map(|name| (name, "500")));
+    let mut program = Program::spawn(command);
+    program.line(READY);
+    program.stop();
+    let log = program.log();
+    assert!(misspelt.iter().all(|name| log.contains(name)), "{log}");
+    assert!(!of_others.iter().any(|name| log.contains(name)), "{log}");
+}

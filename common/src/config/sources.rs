@@ -94,15 +94,7 @@ impl Sources {
             value: security::without_secret(key, value),
             expected,
         };
-        let mut known = Vec::new();
-        T::keys(&mut |key| {
-            known.extend(
-                key.aliases
-                    .iter()
-                    .chain([&key.name])
-                    .map(|name| environment_name(name)),
-            )
-        });
+        let known = variables_of::<T>();
         let mut problems = Vec::new();
         let mut pairs = Vec::new();
         for word in &self.words {
@@ -133,6 +125,27 @@ impl Sources {
             }
         }
         problems
+    }
+
+    /// Names the variables that come close to a key. The others may be meant for another role or program.
+    fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
+        let letters = |name: &str| name.trim_start_matches(PREFIX).replace('_', "");
+        let known = variables_of::<T>();
+        let is_misspelt = |name: &&String| {
+            name.starts_with(PREFIX)
+                && !known.contains(name)
+                && !CLIENT_VARIABLES.contains(&name.as_str())
+                && known
+                    .iter()
+                    .any(|known| strsim::osa_distance(&letters(name), &letters(known)) <= 1)
+        };
+        let names = self.environment.iter().map(|(name, _)| name);
+        let warning = |name: &String| Warning::Literal {
+            origin: Origin::Environment(name.clone()),
+            key: name.trim_start_matches(PREFIX).to_owned(),
+            reason: "it has no effect, because no key is spelt so: write the key in upper case, without _ between its words",
+        };
+        names.filter(is_misspelt).map(warning).collect()
     }
 
     /// Names each `-D` option for Java. Obeying `user.home` would move the store of a server that has run without it.
@@ -169,6 +182,7 @@ impl Sources {
         let mut given = Vec::new();
         warnings.extend(self.words.iter().cloned().map(Warning::Word));
         warnings.extend(self.unread_java_properties());
+        warnings.extend(self.misspelt_variables::<T>());
         if let Some(path) = &self.file {
             let bytes = std::fs::read(path).map_err(|source| ConfigError::Unreadable {
                 path: path.clone(),
@@ -245,6 +259,17 @@ const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
 /// Only a variable with such a value is taken for a setting. Others belong to another program, or come from Kubernetes, which
 /// sets `MINIMQ_SERVICE_PORT_TLS` for a service `minimq`.
 const SWITCHED_ON: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
+/// These resemble keys, but are read by `mqadmin`.
+const CLIENT_VARIABLES: [&str; 2] = ["MINIMQ_ACCESS_KEY", "MINIMQ_SECRET_KEY"];
+
+fn variables_of<T: Section>() -> Vec<String> {
+    let mut variables = Vec::new();
+    T::keys(&mut |key| {
+        let names = key.aliases.iter().chain([&key.name]);
+        variables.extend(names.map(|name| environment_name(name)));
+    });
+    variables
+}
 
 fn advice_on_java_property(property: &str) -> &'static str {
     if property == "user.home" {
