@@ -256,7 +256,7 @@ impl ClusterBuilder {
         let first_broker = self.first_broker_config()?;
         let mut security = Security::of(&first_broker);
         let folder = DataFolder::open(&self.data)?;
-        self.prepare_catalog(folder.path(), &mut security)?;
+        self.prepare_catalog(&folder, &mut security)?;
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }

@@ -70,6 +70,7 @@ struct Options {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MOST_BROKERS))]
     replicas: u8,
     /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
+    /// A data folder with a catalog then needs as many at each later start.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
     name_servers: u8,
     /// Give an existing data folder a catalog, as a new one has: topics, groups, users, quotas and filters are then defined once for all

@@ -11,6 +11,7 @@ const LEAST_FREE: u64 = 512 * 1024 * 1024;
 const MARK: &str = "minimq-data";
 /// A new file system has this folder.
 const LOST_AND_FOUND: &str = "lost+found";
+const FIRST_STORE: &str = "broker-a";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
 /// `mappedFileSizeCommitLog`. All members of a set need the same, so nodes keep that of the folder from which they may have grown.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
@@ -52,31 +53,39 @@ pub enum DataError {
 #[derive(Debug)]
 pub(crate) struct DataFolder {
     path: PathBuf,
+    is_new: bool,
     _temporary: Option<TemporaryFolder>,
 }
 
 impl DataFolder {
+    /// A new folder may have the restored store of the first broker.
     pub(crate) fn open(data: &Data) -> Result<Self, DataError> {
-        let folder = match data {
-            Data::Folder(path) => {
-                let path = std::path::absolute(path).map_err(|source| io(path, source))?;
-                Self {
-                    path,
-                    _temporary: None,
-                }
-            }
+        let (path, _temporary) = match data {
+            Data::Folder(path) => (
+                std::path::absolute(path).map_err(|source| io(path, source))?,
+                None,
+            ),
             Data::Temporary => {
                 let temporary = TemporaryFolder::new();
                 let temporary = temporary.map_err(|source| io(&std::env::temp_dir(), source))?;
-                Self {
-                    path: temporary.path().to_owned(),
-                    _temporary: Some(temporary),
-                }
+                (temporary.path().to_owned(), Some(temporary))
             }
         };
-        claim(&folder.path, &[])?;
+        create_private_folder(&path).map_err(|source| io(&path, source))?;
+        let folder = Self {
+            is_new: !path.join(MARK).exists(),
+            path,
+            _temporary,
+        };
+        // Before the claim, so that a refused folder stays new.
         folder.check_space()?;
+        claim(&folder.path, &[FIRST_STORE])?;
         Ok(folder)
+    }
+
+    /// Whether no cluster has used this folder before.
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
     }
 
     /// Returns the absolute path. The folder may have the restored store of this set. A node starts on a full disk too, so that
@@ -119,13 +128,6 @@ fn claim(path: &Path, allowed: &[&str]) -> Result<(), DataError> {
         }
     }
     std::fs::write(&mark, "1\n").map_err(|source| io(&mark, source))
-}
-
-/// Whether no server has put anything into a data folder yet.
-pub(crate) fn is_unused(path: &Path) -> Result<bool, DataError> {
-    let entries = std::fs::read_dir(path).map_err(|source| io(path, source))?;
-    let mut names = entries.flatten().map(|entry| entry.file_name());
-    Ok(names.all(|name| name == MARK || name == LOST_AND_FOUND))
 }
 
 fn io(path: &Path, source: std::io::Error) -> DataError {

@@ -1,6 +1,5 @@
 //! Gives a cluster a catalog, and remembers that in its data folder.
 
-use std::path::Path;
 use std::time::Duration;
 
 use minimq_broker::broker::Running;
@@ -11,7 +10,7 @@ use minimq_protocol::internal::catalog::sets::Standing;
 use super::broker_keys::BrokerPlan;
 use super::security::Security;
 use super::{ClusterBuilder, ClusterError, name_servers};
-use crate::data::{self, DataError};
+use crate::data::{DataError, DataFolder};
 
 /// With this file in the data folder, the name servers always start so that they can keep a catalog.
 const MARK: &str = "has-catalog";
@@ -55,9 +54,10 @@ impl ClusterBuilder {
     /// Sets the name servers up for a catalog, if this start or an earlier one has asked for it.
     pub(super) fn prepare_catalog(
         &mut self,
-        folder: &Path,
+        data: &DataFolder,
         security: &mut Security,
     ) -> Result<(), ClusterError> {
+        let folder = data.path();
         let path = folder.join(MARK);
         let has_catalog = path.exists();
         if has_catalog && self.catalog == CatalogMode::Forbidden {
@@ -67,7 +67,7 @@ impl ClusterBuilder {
             )));
         }
         let is_required = has_catalog || self.catalog == CatalogMode::Required;
-        let is_default = self.catalog == CatalogMode::InNewFolder && data::is_unused(folder)?;
+        let is_default = self.catalog == CatalogMode::InNewFolder && data.is_new();
         if !is_required && !is_default {
             return Ok(());
         }
@@ -77,6 +77,14 @@ impl ClusterBuilder {
                 "{} has had {members} name servers, and a catalog needs them all: start with --name-servers {members}",
                 folder.display()
             )));
+        }
+        let left_out = super::broker_name(self.brokers);
+        if has_catalog && folder.join(&left_out).exists() {
+            tracing::warn!(
+                "this start leaves out {left_out}, so commands that need all sets fail. Raise --brokers, or run `mqadmin broker retire {left_out}` \
+                 and then remove its store from {}",
+                folder.display()
+            );
         }
         let first_broker = self.broker_config(&BrokerPlan::first(folder), StoreAccess::Read)?;
         self.name_server_setup.users = match security.close_name_servers(&first_broker.get()) {

@@ -194,13 +194,30 @@ fn the_program_serves_a_restored_store_without_a_further_command() {
     laptop.ok(&format!("backup {}", backup.display()));
     laptop.ok("topic delete Orders --yes");
     laptop.program.stop();
-    std::fs::remove_dir_all(&store).unwrap();
-    laptop.ok(&format!("restore {} {}", backup.display(), store.display()));
+    for lost in [&store, &folder.path().join("data")] {
+        std::fs::remove_dir_all(lost).unwrap();
+        laptop.ok(&format!("restore {} {}", backup.display(), store.display()));
+        laptop = Laptop::start(folder.path(), &[]);
+        followed(&laptop.broker);
+        assert!(laptop.ok("topic consume Orders").contains("kept"));
+        laptop.ok("topic produce Orders later");
+        laptop.program.stop();
+    }
+}
 
-    let laptop = Laptop::start(folder.path(), &[]);
-    followed(&laptop.broker);
-    assert!(laptop.ok("topic consume Orders").contains("kept"));
-    laptop.ok("topic produce Orders later");
+#[test]
+fn the_program_names_a_set_of_its_catalog_that_it_leaves_out() {
+    let folder = tempfile::tempdir().unwrap();
+    Laptop::start(folder.path(), &["--brokers=2"])
+        .program
+        .stop();
+    let mut program = Laptop::start(folder.path(), &[]).program;
+    program.stop();
+    assert!(
+        program.log().contains("leaves out broker-b"),
+        "{}",
+        program.log()
+    );
 }
 
 #[test]
