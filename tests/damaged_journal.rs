@@ -15,7 +15,8 @@ use minimq_testkit::wait::until;
 
 use crate::broker_process::{Wire, broker_command, start_broker};
 
-const FILES: [&str; 1] = ["mappedFileSizeCommitLog=65536"];
+/// A start after a kill rewrites all slots of the index, which takes long in a debug build.
+const FILES: [&str; 2] = ["mappedFileSizeCommitLog=65536", "maxHashSlotNum=1000"];
 /// Where the checksum and the body of a journal record begin.
 const CRC_AT: usize = 8;
 const BODY_AT: usize = 88;
