@@ -145,7 +145,7 @@ impl Consensus {
         let agreed = set.members.get(&report.broker_id);
         let agreed = agreed.map(|member| member.store.as_str());
         if agreed != Some(report.store_id) && self.may_be_of_other_group(&report) {
-            if self.raft.get().is_none() {
+            if self.voter_count() == 0 {
                 return Ok(done.with_header(&ReportMemberResponse::default()));
             }
             let listed = request.ext.get(NAME_SERVER_COUNT_FIELD);

@@ -19,10 +19,15 @@ impl Consensus {
     /// Whether this name server's group has no majority of its peers, or of the `listed` name servers that a broker knows. The others
     /// may then form another group.
     pub(super) fn is_minority_of(&self, listed: usize) -> bool {
-        self.raft.get().is_some_and(|raft| {
+        let all = listed.max(self.peers.ids().count());
+        (1..=all / 2).contains(&self.voter_count())
+    }
+
+    /// 0 until the group has formed, which is a moment after Raft has started.
+    pub(super) fn voter_count(&self) -> usize {
+        self.raft.get().map_or(0, |raft| {
             let known = raft.metrics().borrow().membership_config.clone();
-            let all = listed.max(self.peers.ids().count());
-            (1..=all / 2).contains(&known.voter_ids().count())
+            known.voter_ids().count()
         })
     }
 
