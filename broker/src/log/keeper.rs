@@ -111,11 +111,12 @@ impl Log {
             );
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
-        let holds_back = self.store.cleaner().is_held_back()
-            || self.will_soon_hold_back(writer)
-            || self
-                .slave_wants_to_delete()
-                .is_some_and(|below| writer.has_snapshot_below(below));
+        // The archive or a waiting message may hold the log instead. More snapshots would then only take the room that those need.
+        let holds_back = self
+            .wants_to_delete()
+            .max(self.slave_wants_to_delete())
+            .is_some_and(|below| writer.has_snapshot_below(below))
+            || self.will_soon_hold_back(writer);
         self.snapshot_wanted.load(Ordering::Acquire)
             || writer.is_snapshot_due(self.store.log().file_size(), holds_back)
     }

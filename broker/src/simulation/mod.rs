@@ -192,7 +192,7 @@ fn seeds_with_rare_crossings_pass() {
     let of_stores = [134, 270, 1203].map(|seed| (seed, lone_store::run as Course));
     let of_sets = [192, 752, 761, 867, 985, 1092, 1093, 1642, 1818]
         .map(|seed| (seed, World::run_with_damage as Course));
-    let of_sick_sets = [212, 1538].map(|seed| (seed, sickness::run as Course));
+    let of_sick_sets = [212, 1538, 1974].map(|seed| (seed, sickness::run as Course));
     let of_rollbacks = [612, 868, 1052, 1638].map(|seed| (seed, rollback::run as Course));
     for (seed, course) in [
         &of_brokers[..],
