@@ -1,10 +1,7 @@
 //! The topics for which a group has offsets, although its last members no longer subscribed them.
 
-use std::collections::BTreeMap;
-
-use crate::base::RwLock;
-
 use super::change::Change;
+use super::nested_map::NestedMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DroppedTopic {
@@ -38,50 +35,40 @@ impl DroppedTopic {
 
 /// By group, then by topic.
 #[derive(Debug, Default)]
-pub(crate) struct DroppedTopics(RwLock<BTreeMap<String, BTreeMap<String, DroppedTopic>>>);
+pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
 impl DroppedTopics {
     /// See [`DroppedTopic::offset_sum`].
     pub(crate) fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
-        self.0.read().get(group)?.get(topic)?.offset_sum
+        self.0.get(group, topic)?.offset_sum
     }
 
     pub(super) fn set(&self, dropped: DroppedTopic) {
-        if dropped.offset_sum.is_none() {
-            return self.remove(&dropped.group, Some(&dropped.topic));
+        match dropped.offset_sum {
+            Some(_) => self
+                .0
+                .insert(dropped.group.clone(), dropped.topic.clone(), dropped),
+            None => self.0.remove(&dropped.group, &dropped.topic),
         }
-        let mut all = self.0.write();
-        all.entry(dropped.group.clone())
-            .or_default()
-            .insert(dropped.topic.clone(), dropped);
     }
 
     /// Forgets one topic of a group, or all.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
-        let mut all = self.0.write();
-        if let Some((topics, topic)) = all.get_mut(group).zip(topic) {
-            topics.remove(topic);
-            if !topics.is_empty() {
-                return;
-            }
+        match topic {
+            Some(topic) => self.0.remove(group, topic),
+            None => self.0.remove_outer(group),
         }
-        all.remove(group);
     }
 
     pub(super) fn remove_topic(&self, topic: &str) {
-        self.0.write().retain(|_, topics| {
-            topics.remove(topic);
-            !topics.is_empty()
-        });
+        self.0.remove_inner(topic);
     }
 
     /// The items of a snapshot.
     pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
-        let groups = Vec::from_iter(self.0.read().keys().cloned());
-        groups.into_iter().filter_map(|group| {
-            let topics = self.0.read().get(&group)?.clone();
-            Some(topics.into_values().map(Change::DroppedTopic).collect())
-        })
+        self.0
+            .batches()
+            .map(|batch| batch.into_iter().map(Change::DroppedTopic).collect())
     }
 
     pub(super) fn swap(&self, other: &Self) {

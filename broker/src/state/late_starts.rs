@@ -1,11 +1,10 @@
 //! The groups that counted as new, and so have started behind a topic's first message. `consume/positions/new_sets.rs` says why
 //! that is remembered.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::base::RwLock;
+use std::collections::BTreeSet;
 
 use super::change::Change;
+use super::nested_map::NestedMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LateStart {
@@ -42,59 +41,47 @@ impl LateStart {
 
 /// By topic, then by group.
 #[derive(Debug, Default)]
-pub(crate) struct LateStarts(RwLock<BTreeMap<String, BTreeMap<String, LateStart>>>);
+pub(crate) struct LateStarts(NestedMap<LateStart>);
 
 impl LateStarts {
     pub(crate) fn get(&self, group: &str, topic: &str) -> Option<LateStart> {
-        self.0.read().get(topic)?.get(group).cloned()
+        self.0.get(topic, group)
     }
 
     pub(crate) fn of_topic(&self, topic: &str) -> Vec<LateStart> {
-        let all = self.0.read();
-        all.get(topic)
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .cloned()
-            .collect()
+        self.0.values_of(topic)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.read().values().map(BTreeMap::len).sum()
+        self.0.len()
     }
 
     pub(crate) fn set(&self, start: LateStart) {
-        if start.at_ms.is_none() {
-            return self.remove(&start.group, Some(&start.topic));
+        match start.at_ms {
+            Some(_) => self
+                .0
+                .insert(start.topic.clone(), start.group.clone(), start),
+            None => self.0.remove(&start.topic, &start.group),
         }
-        let mut all = self.0.write();
-        all.entry(start.topic.clone())
-            .or_default()
-            .insert(start.group.clone(), start);
     }
 
     /// Forgets a group's start in one topic, or in all.
     pub(crate) fn remove(&self, group: &str, topic: Option<&str>) {
-        self.0.write().retain(|name, groups| {
-            if topic.is_none_or(|topic| topic == name) {
-                groups.remove(group);
-            }
-            !groups.is_empty()
-        });
+        match topic {
+            Some(topic) => self.0.remove(topic, group),
+            None => self.0.remove_inner(group),
+        }
     }
 
     pub(crate) fn remove_topic(&self, topic: &str) {
-        self.0.write().remove(topic);
+        self.0.remove_outer(topic);
     }
 
     /// The items of a snapshot.
     pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
-        let topics = Vec::from_iter(self.0.read().keys().cloned());
-        topics.into_iter().map(|topic| {
-            self.of_topic(&topic)
-                .into_iter()
-                .map(Change::LateStart)
-                .collect()
-        })
+        self.0
+            .batches()
+            .map(|batch| batch.into_iter().map(Change::LateStart).collect())
     }
 
     pub(super) fn swap(&self, other: &Self) {

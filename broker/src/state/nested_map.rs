@@ -1,0 +1,73 @@
+//! A table with two names as its key, such as a group and a topic.
+
+use std::collections::BTreeMap;
+
+use crate::base::RwLock;
+
+/// No inner map is empty.
+#[derive(Debug)]
+pub(super) struct NestedMap<V>(RwLock<BTreeMap<String, BTreeMap<String, V>>>);
+
+impl<V> Default for NestedMap<V> {
+    fn default() -> Self {
+        Self(RwLock::default())
+    }
+}
+
+impl<V: Clone> NestedMap<V> {
+    pub(super) fn get(&self, outer: &str, inner: &str) -> Option<V> {
+        self.0.read().get(outer)?.get(inner).cloned()
+    }
+
+    pub(super) fn values_of(&self, outer: &str) -> Vec<V> {
+        let all = self.0.read();
+        all.get(outer)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .cloned()
+            .collect()
+    }
+
+    /// The values of each outer name. Each batch is read when the iterator reaches it, as a snapshot of the journal requires.
+    pub(super) fn batches(&self) -> impl Iterator<Item = Vec<V>> {
+        let names = Vec::from_iter(self.0.read().keys().cloned());
+        names.into_iter().map(|outer| self.values_of(&outer))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.read().values().map(BTreeMap::len).sum()
+    }
+
+    pub(super) fn insert(&self, outer: String, inner: String, value: V) {
+        self.0
+            .write()
+            .entry(outer)
+            .or_default()
+            .insert(inner, value);
+    }
+
+    pub(super) fn remove(&self, outer: &str, inner: &str) {
+        let mut all = self.0.write();
+        if let Some(values) = all.get_mut(outer) {
+            values.remove(inner);
+            if values.is_empty() {
+                all.remove(outer);
+            }
+        }
+    }
+
+    pub(super) fn remove_outer(&self, outer: &str) {
+        self.0.write().remove(outer);
+    }
+
+    pub(super) fn remove_inner(&self, inner: &str) {
+        self.0.write().retain(|_, values| {
+            values.remove(inner);
+            !values.is_empty()
+        });
+    }
+
+    pub(super) fn swap(&self, other: &Self) {
+        self.0.swap(&other.0);
+    }
+}
