@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 use minimq_common::properties_file::PropertiesFile;
+use minimq_protocol::internal::health::NEEDS_NO_SLAVE;
 use serde_json::json;
 
 use crate::command::{CommandSpec, Outcome, Run};
@@ -155,9 +156,6 @@ const ALIKE: &[(&str, &str)] = &[
         "dead letters would live for another time at each broker",
     ),
 ];
-
-/// An elected master without `brokerRole` shows `SYNC_MASTER`, but confirms sends alone.
-const NEEDS_NO_SLAVE: &str = "needsNoSlave";
 
 /// A difference or a problem.
 struct Finding {

@@ -2,6 +2,7 @@
 
 use maud::{Markup, Render, html};
 use minimq_protocol::body::HaRuntimeInfo;
+use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
 use super::page::{Fields, Page, Table, badge, count, empty, part, time};
 use super::plot::spark;
@@ -79,7 +80,7 @@ impl Copy<'_> {
                 .as_ref()
                 .map_or(slaves, |info| info.ha_connection_info.len());
             return match copied {
-                0 if self.reports("isLoneNode") => badge("good", "OK"),
+                0 if self.reports(IS_LONE_NODE) => badge("good", "OK"),
                 0 => badge("warn", "no slave"),
                 _ => {
                     html! { (badge("good", "OK")) " " (count(copied as i64, "slave")) " connected" }
@@ -137,10 +138,10 @@ fn meaning(set: &[Copy<'_>]) -> &'static str {
         (Some("SYNC_MASTER"), Some(slaves)) if slaves + 1 < master.least_in_sync => {
             "Fewer brokers are in sync than minInSyncReplicas requires, so the master refuses messages."
         }
-        (_, Some(0)) if master.reports("isLoneNode") => {
+        (_, Some(0)) if master.reports(IS_LONE_NODE) => {
             "A lone node keeps its messages on one disk. For copies, add machines to --peers."
         }
-        (Some("SYNC_MASTER"), Some(0)) if master.reports("needsNoSlave") => {
+        (Some("SYNC_MASTER"), Some(0)) if master.reports(NEEDS_NO_SLAVE) => {
             "No slave is in sync, so new messages are on one disk only."
         }
         (Some("SYNC_MASTER"), Some(0)) => {

@@ -7,6 +7,10 @@ use crate::header::TROUBLE;
 
 /// The field of an answer, or the key in a broker's runtime table, that has a [`ProblemList`].
 pub const PROBLEMS: &str = "problems";
+/// The key in the runtime table of a master that confirms sends alone. An elected one shows `SYNC_MASTER` even then.
+pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
+/// The key in the runtime table of a node that has no peers.
+pub const IS_LONE_NODE: &str = "isLoneNode";
 
 wire_enum! {
     /// What a problem means for a server's clients. The worst comes first.

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
+use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 use minimq_protocol::{Command, name, version};
 use minimq_store::internal::all_counters;
 use minimq_store::io::Space;
@@ -72,9 +73,9 @@ impl Table {
         if WhenAlone::of(&broker.config) == WhenAlone::Succeeds
             && broker.config.get().store.min_in_sync_replicas == 1
         {
-            self.put("needsNoSlave", true);
+            self.put(NEEDS_NO_SLAVE, true);
             if broker.role.is_lone_node() {
-                self.put("isLoneNode", true);
+                self.put(IS_LONE_NODE, true);
             }
         }
         for window in broker.sends.dedup.figures() {

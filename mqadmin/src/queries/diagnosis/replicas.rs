@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, finding};
 use crate::context::{Context, Place};
@@ -121,7 +122,7 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
         if told.place.id == 0 {
             let slaves = replication.map_or(others().count(), |info| info.ha_connection_info.len());
             let role = told.config.get("brokerRole");
-            let needs_no_slave = told.figures.contains_key("needsNoSlave");
+            let needs_no_slave = told.figures.contains_key(NEEDS_NO_SLAVE);
             let waits = role.is_some_and(|role| role == "SYNC_MASTER") && !needs_no_slave;
             if let Some(trouble) = trouble {
                 found.push(finding(
@@ -139,7 +140,7 @@ pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<
                     "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE",
                     "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE",
                 ));
-            } else if slaves == 0 && needs_no_slave && !told.figures.contains_key("isLoneNode") {
+            } else if slaves == 0 && needs_no_slave && !told.figures.contains_key(IS_LONE_NODE) {
                 found.push(finding(
                     Severity::Warning,
                     "no slave",
