@@ -255,7 +255,7 @@ impl ClusterBuilder {
     pub async fn start(mut self) -> Result<Cluster, ClusterError> {
         let first_broker = self.first_broker_config()?;
         let mut security = Security::of(&first_broker);
-        let folder = DataFolder::open(&self.data)?;
+        let folder = DataFolder::open(&self.data, &broker_name(0))?;
         self.prepare_catalog(&folder, &mut security)?;
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");

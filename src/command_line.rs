@@ -193,29 +193,6 @@ pub fn proxy() -> ExitCode {
     minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
 }
 
-/// A node takes no security keys from the environment. With `--insecure` it must not seem to be closed.
-pub(crate) fn refuse_security_variables(set: &[String]) -> Result<(), String> {
-    for (key, closed) in [
-        ("aclEnable", "true"),
-        ("authenticationEnabled", "true"),
-        ("authorizationEnabled", "true"),
-        ("tls.server.mode", "enforcing"),
-        ("tls.server.need.client.auth", "require"),
-        ("tls.server.authClient", "true"),
-    ] {
-        let name = minimq_common::config::environment_name(key);
-        let pair = format!("{key}={closed}");
-        let is_asked =
-            std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(closed));
-        if is_asked && !set.contains(&pair) {
-            return Err(format!(
-                "{name} has no effect on this program: add --set {pair}"
-            ));
-        }
-    }
-    Ok(())
-}
-
 fn builder(options: &Options) -> Result<ClusterBuilder, String> {
     let ports = match options.port {
         Some(0) => Ports::Free,

@@ -11,7 +11,6 @@ const LEAST_FREE: u64 = 512 * 1024 * 1024;
 const MARK: &str = "minimq-data";
 /// A new file system has this folder.
 const LOST_AND_FOUND: &str = "lost+found";
-const FIRST_STORE: &str = "broker-a";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
 /// `mappedFileSizeCommitLog`. All members of a set need the same, so nodes keep that of the folder from which they may have grown.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
@@ -58,8 +57,8 @@ pub(crate) struct DataFolder {
 }
 
 impl DataFolder {
-    /// A new folder may have the restored store of the first broker.
-    pub(crate) fn open(data: &Data) -> Result<Self, DataError> {
+    /// A new folder may have the restored store of this set.
+    pub(crate) fn open(data: &Data, set: &str) -> Result<Self, DataError> {
         let (path, _temporary) = match data {
             Data::Folder(path) => (
                 std::path::absolute(path).map_err(|source| io(path, source))?,
@@ -79,7 +78,7 @@ impl DataFolder {
         };
         // Before the claim, so that a refused folder stays new.
         folder.check_space()?;
-        claim(&folder.path, &[FIRST_STORE])?;
+        claim(&folder.path, set)?;
         Ok(folder)
     }
 
@@ -92,7 +91,8 @@ impl DataFolder {
     /// consumers can read.
     pub(crate) fn claim_for_node(path: &Path, set: &str) -> Result<PathBuf, DataError> {
         let path = std::path::absolute(path).map_err(|source| io(path, source))?;
-        claim(&path, &[set])?;
+        create_private_folder(&path).map_err(|source| io(&path, source))?;
+        claim(&path, set)?;
         Ok(path)
     }
 
@@ -114,16 +114,15 @@ impl DataFolder {
     }
 }
 
-/// Marks a folder as a cluster's, unless it has other entries than the `allowed` ones.
-fn claim(path: &Path, allowed: &[&str]) -> Result<(), DataError> {
-    create_private_folder(path).map_err(|source| io(path, source))?;
+/// Marks a folder as a cluster's, unless it has other entries than the store of this set.
+fn claim(path: &Path, set: &str) -> Result<(), DataError> {
     let mark = path.join(MARK);
     if mark.exists() {
         return Ok(());
     }
     for entry in std::fs::read_dir(path).map_err(|source| io(path, source))? {
         let name = entry.map_err(|source| io(path, source))?.file_name();
-        if name != LOST_AND_FOUND && !allowed.iter().any(|allowed| name == *allowed) {
+        if name != LOST_AND_FOUND && name != set {
             return Err(DataError::Foreign(path.to_owned()));
         }
     }
@@ -145,20 +144,20 @@ mod tests {
     fn a_cluster_reuses_its_own_folder_but_refuses_one_with_other_files() {
         let outer = tempfile::tempdir().unwrap();
         let own = Data::Folder(outer.path().join("own"));
-        drop(DataFolder::open(&own).unwrap());
-        assert!(DataFolder::open(&own).is_ok());
+        drop(DataFolder::open(&own, "broker-a").unwrap());
+        assert!(DataFolder::open(&own, "broker-a").is_ok());
         std::fs::write(outer.path().join("own/file"), "x").unwrap();
-        assert!(DataFolder::open(&own).is_ok());
+        assert!(DataFolder::open(&own, "broker-a").is_ok());
         let foreign = Data::Folder(outer.path().to_owned());
         assert!(matches!(
-            DataFolder::open(&foreign),
+            DataFolder::open(&foreign, "broker-a"),
             Err(DataError::Foreign(_))
         ));
     }
 
     #[test]
     fn a_temporary_folder_is_removed_when_dropped() {
-        let folder = DataFolder::open(&Data::Temporary).unwrap();
+        let folder = DataFolder::open(&Data::Temporary, "broker-a").unwrap();
         let path = folder.path().to_owned();
         assert!(path.exists());
         drop(folder);

@@ -9,7 +9,7 @@ use minimq_common::config::find_key;
 
 use super::key::RotationStep;
 use super::peers::{HIGHEST_PORT, PeerList};
-use crate::command_line::{key_and_value, refuse_security_variables};
+use crate::command_line::key_and_value;
 use crate::filter_servers;
 
 #[derive(Debug, Args)]
@@ -176,4 +176,27 @@ pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
         }
         _ => return None,
     })
+}
+
+/// A node takes no security keys from the environment. With `--insecure` it must not seem to be closed.
+fn refuse_security_variables(set: &[String]) -> Result<(), String> {
+    for (key, closed) in [
+        ("aclEnable", "true"),
+        ("authenticationEnabled", "true"),
+        ("authorizationEnabled", "true"),
+        ("tls.server.mode", "enforcing"),
+        ("tls.server.need.client.auth", "require"),
+        ("tls.server.authClient", "true"),
+    ] {
+        let name = minimq_common::config::environment_name(key);
+        let pair = format!("{key}={closed}");
+        let is_asked =
+            std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(closed));
+        if is_asked && !set.contains(&pair) {
+            return Err(format!(
+                "{name} has no effect on this program: add --set {pair}"
+            ));
+        }
+    }
+    Ok(())
 }
