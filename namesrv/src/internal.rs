@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
+use minimq_protocol::header::ReportMemberRequest;
 
 pub use crate::catalog::LocalCatalogs;
 pub use crate::consensus::peers::MAX_PEERS;
@@ -43,4 +44,14 @@ pub fn start(
     embedding: Embedding,
 ) -> Result<Running, StartError> {
     NameServer::start_embedded(config, embedding)
+}
+
+/// For the simulation: whether the sender of the report just heard may act on what is agreed for its set.
+#[must_use]
+pub fn may_act_on(
+    heard: &consensus::Brokers,
+    report: &ReportMemberRequest<'_>,
+    set: &consensus::state::BrokerSet,
+) -> bool {
+    heard.may_act_on(report, set)
 }

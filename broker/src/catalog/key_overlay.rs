@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use minimq_common::config::{Config, Origin, Section, Update, UpdateError};
+use minimq_common::internal::LayeredConfig;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::{atomic_file, logging};
 use minimq_protocol::code::response;

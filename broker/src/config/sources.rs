@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use minimq_common::config::{Config, ConfigError, Given, Origin, Sources, Warning, find_key};
+use minimq_common::config::{Config, ConfigError, Origin, Sources, Warning, find_key};
+use minimq_common::internal::{Given, LayeredConfig};
 
 use super::BrokerConfig;
 use super::by_name::is_local_key;
@@ -131,9 +132,7 @@ impl BrokerSources<'_> {
                 },
             )
         };
-        let of_user = self
-            .user
-            .given::<BrokerConfig>(warnings)?
+        let of_user = Config::<BrokerConfig>::read_given(&self.user, warnings)?
             .into_iter()
             .map(|given| {
                 let layer = match given.origin {
@@ -161,9 +160,8 @@ impl BrokerSources<'_> {
             None => Layer::Altered,
         };
         let file = Some(root.join(ALTERED_FILE)).filter(|path| path.exists());
-        let stored = Sources::default()
-            .with_file(file)
-            .given::<BrokerConfig>(warnings)?;
+        let stored =
+            Config::<BrokerConfig>::read_given(&Sources::default().with_file(file), warnings)?;
         Ok(stored
             .into_iter()
             .map(|given| Assignment::new(layer, given))

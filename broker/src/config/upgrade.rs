@@ -4,7 +4,8 @@
 use std::path::Path;
 
 use minimq_common::atomic_file::{self, AtomicFileError};
-use minimq_common::config::{ConfigError, Sources};
+use minimq_common::config::{Config, ConfigError, Sources};
+use minimq_common::internal::LayeredConfig;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::{BrokerConfig, FlushDiskType, WhenDiskFull};
@@ -83,10 +84,10 @@ impl IgnoredKeys {
             store,
             pairs: Vec::new(),
         };
-        for line in Sources::default()
-            .with_file(file)
-            .given::<BrokerConfig>(&mut Vec::new())?
-        {
+        for line in Config::<BrokerConfig>::read_given(
+            &Sources::default().with_file(file),
+            &mut Vec::new(),
+        )? {
             ignored.add(&line.key, &line.value);
         }
         Ok(ignored)

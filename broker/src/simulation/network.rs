@@ -276,7 +276,7 @@ impl Network {
                 code: response::SYSTEM_ERROR,
                 remark: refused.to_string(),
             })?;
-        let may_act = self.heard.may_act_on(report, &set);
+        let may_act = minimq_namesrv::internal::may_act_on(&self.heard, report, &set);
         let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();

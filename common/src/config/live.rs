@@ -135,19 +135,6 @@ impl<T: Section> Config<T> {
         Self::resolve(sources, ordered, warnings, finish, clock)
     }
 
-    /// [`Config::load`] for a role that has put the values of `sources`, and others, in order itself.
-    ///
-    /// # Errors
-    /// As there.
-    #[doc(hidden)]
-    pub fn load_given(
-        sources: &Sources,
-        ordered: Vec<Given>,
-        warnings: Vec<Warning>,
-    ) -> Result<Self, ConfigError> {
-        Self::resolve(sources, ordered, warnings, |_| Ok(()), Clock::system())
-    }
-
     fn resolve(
         sources: &Sources,
         ordered: Vec<Given>,
@@ -321,12 +308,6 @@ impl<T: Section> Config<T> {
         &self.warnings
     }
 
-    /// Adds a warning of the start.
-    #[doc(hidden)]
-    pub fn add_warning(&mut self, warning: Warning) {
-        self.warnings.push(warning);
-    }
-
     /// Time and number of changes.
     #[must_use]
     #[doc(hidden)]
@@ -430,44 +411,6 @@ impl<T: Section> Config<T> {
         Ok(update)
     }
 
-    /// The source that will undo the change of this key at the next start.
-    #[doc(hidden)]
-    pub fn overriding_origin(&self, key: &str) -> Option<Origin> {
-        self.state.lock().overridden_at_start.get(key).cloned()
-    }
-
-    /// Replaces the overlay: valid values that are stored elsewhere, and override all sources. An update takes its keys out of it.
-    #[doc(hidden)]
-    pub fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update {
-        let mut state = self.state.lock();
-        let old = self.values.load_full();
-        let (new, overlaid) = state.replace_overlay(&*old, overlay);
-        let changed = differences(&*old, &new);
-        self.values.store(Arc::new(new));
-        state.overlaid = overlaid;
-        state.version = Version {
-            timestamp_ms: self.clock.now_ms(),
-            counter: state.version.counter + 1,
-        };
-        Update {
-            changed,
-            ..Update::default()
-        }
-    }
-
-    /// The values that [`Config::set_overlay`] would give.
-    #[doc(hidden)]
-    pub fn with_overlay(&self, overlay: &[(&str, &str)]) -> T {
-        let state = self.state.lock();
-        state.replace_overlay(&*self.values.load_full(), overlay).0
-    }
-
-    /// Whether the value of this key comes from the overlay.
-    #[doc(hidden)]
-    pub fn is_overlaid(&self, key: &str) -> bool {
-        self.state.lock().overlaid.contains_key(key)
-    }
-
     /// Changes values for as long as the role runs, mutable or not, and stores them nowhere: for what the role itself
     /// decides otherwise.
     #[doc(hidden)]
@@ -543,6 +486,94 @@ impl<T: Section> Config<T> {
                 visit(key, value);
             }
         });
+    }
+}
+
+/// For a role whose values come from more places than [`Sources`] knows.
+pub trait LayeredConfig<T>: Sized {
+    /// All values that `sources` set. Later ones override earlier ones.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    fn read_given(
+        sources: &Sources,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Vec<Given>, ConfigError>;
+
+    /// [`Config::load`] for a role that has put the values of `sources`, and others, in order itself.
+    ///
+    /// # Errors
+    /// As there.
+    fn load_given(
+        sources: &Sources,
+        ordered: Vec<Given>,
+        warnings: Vec<Warning>,
+    ) -> Result<Self, ConfigError>;
+
+    /// Adds a warning of the start.
+    fn add_warning(&mut self, warning: Warning);
+
+    /// The source that will undo the change of this key at the next start.
+    fn overriding_origin(&self, key: &str) -> Option<Origin>;
+
+    /// Replaces the overlay: valid values that are stored elsewhere, and override all sources. An update takes its keys out of it.
+    fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update;
+
+    /// The values that [`Self::set_overlay`] would give.
+    fn with_overlay(&self, overlay: &[(&str, &str)]) -> T;
+
+    /// Whether the value of this key comes from the overlay.
+    fn is_overlaid(&self, key: &str) -> bool;
+}
+
+impl<T: Section> LayeredConfig<T> for Config<T> {
+    fn read_given(
+        sources: &Sources,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Vec<Given>, ConfigError> {
+        sources.given::<T>(warnings)
+    }
+
+    fn load_given(
+        sources: &Sources,
+        ordered: Vec<Given>,
+        warnings: Vec<Warning>,
+    ) -> Result<Self, ConfigError> {
+        Self::resolve(sources, ordered, warnings, |_| Ok(()), Clock::system())
+    }
+
+    fn add_warning(&mut self, warning: Warning) {
+        self.warnings.push(warning);
+    }
+
+    fn overriding_origin(&self, key: &str) -> Option<Origin> {
+        self.state.lock().overridden_at_start.get(key).cloned()
+    }
+
+    fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update {
+        let mut state = self.state.lock();
+        let old = self.values.load_full();
+        let (new, overlaid) = state.replace_overlay(&*old, overlay);
+        let changed = differences(&*old, &new);
+        self.values.store(Arc::new(new));
+        state.overlaid = overlaid;
+        state.version = Version {
+            timestamp_ms: self.clock.now_ms(),
+            counter: state.version.counter + 1,
+        };
+        Update {
+            changed,
+            ..Update::default()
+        }
+    }
+
+    fn with_overlay(&self, overlay: &[(&str, &str)]) -> T {
+        let state = self.state.lock();
+        state.replace_overlay(&*self.values.load_full(), overlay).0
+    }
+
+    fn is_overlaid(&self, key: &str) -> bool {
+        self.state.lock().overlaid.contains_key(key)
     }
 }
 

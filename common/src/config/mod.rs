@@ -49,12 +49,12 @@
 
 mod adapted;
 mod error;
-mod live;
+pub(crate) mod live;
 mod macros;
 mod paths;
 mod safety;
 mod security;
-mod sources;
+pub(crate) mod sources;
 mod value;
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ pub use live::{Change, Finish, Snapshot, Update, Version};
 pub(crate) use security::looks_secret;
 pub use sources::Sources;
 #[doc(hidden)]
-pub use sources::{Given, environment_name};
+pub use sources::environment_name;
 #[doc(hidden)]
 pub use value::{ByteSize, Reading, Value};
 

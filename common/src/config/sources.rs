@@ -1,5 +1,6 @@
 //! The sources of configuration at start, and their order.
 
+use std::cell::LazyCell;
 use std::path::{Path, PathBuf};
 
 use super::{ConfigError, Key, Origin, Problem, Section, Warning, security};
@@ -127,10 +128,11 @@ impl Sources {
         problems
     }
 
-    /// Names the variables that come close to a key. The others may be meant for another role or program.
+    /// Names the variables that come close to a key. The rule is stricter than for keys in files, because a variable may be meant
+    /// for another role or program.
     fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
         let letters = |name: &str| name.trim_start_matches(PREFIX).replace('_', "");
-        let known = variables_of::<T>();
+        let known = LazyCell::new(variables_of::<T>);
         let is_misspelt = |name: &&String| {
             name.starts_with(PREFIX)
                 && !known.contains(name)
@@ -171,11 +173,7 @@ impl Sources {
     }
 
     /// All values that were set. Later ones override earlier ones.
-    ///
-    /// # Errors
-    /// The file cannot be read.
-    #[doc(hidden)]
-    pub fn given<T: Section>(
+    pub(super) fn given<T: Section>(
         &self,
         warnings: &mut Vec<Warning>,
     ) -> Result<Vec<Given>, ConfigError> {

@@ -213,7 +213,7 @@ impl Brokers {
     }
 
     /// Whether the sender of the report just heard may act on what is agreed for its set.
-    pub fn may_act_on(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
+    pub(crate) fn may_act_on(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
         let id = report.broker_id;
         let is_other_store = set
             .members

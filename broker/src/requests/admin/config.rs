@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_common::config::{Reading, Section};
+use minimq_common::internal::LayeredConfig;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
