@@ -1,11 +1,11 @@
-//! Tests the code in the documentation. Blocks marked `sh` are run unchanged. Rust blocks must also be in this file, where they are run, and Java
-//! blocks in the programs of tests/interop. All links must lead to existing files and headings.
+//! Tests the code in the documentation. Blocks marked `sh` are run unchanged. Rust blocks must also be in this file or the order service,
+//! where they are run, and Java blocks in the programs of tests/interop. All links must lead to existing files and headings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::time::Duration;
 
-use minimq_client::{Client, Filter, Message, Outcome, StartFrom, TransactionState};
+use minimq_client::{Client, Delivery, Filter, Message, StartFrom, TransactionState};
 use minimq_common::acl::Permission;
 use minimq_common::acl::internal::{Ask, Plain, Right, TABLE};
 use minimq_testkit::wait::Within;
@@ -43,7 +43,7 @@ fn stands_in(block: &str, source: &str) -> bool {
 
 #[test]
 fn rust_and_java_blocks_are_those_that_are_run() {
-    let here = page("tests/readme.rs");
+    let here = page("tests/readme.rs") + &page("examples/order_service.rs");
     let blocks_here = [
         "start/quick-start",
         "develop/produce",
@@ -53,7 +53,7 @@ fn rust_and_java_blocks_are_those_that_are_run() {
     ]
     .map(|name| blocks(&page(&format!("docs/{name}.md")), "rust"))
     .concat();
-    assert_eq!(blocks_here.len(), 12);
+    assert_eq!(blocks_here.len(), 15);
     for block in blocks_here {
         // Only the address differs.
         let block = block.replace("\"127.0.0.1:9876\"", "name_server");
@@ -177,15 +177,16 @@ async fn the_rust_block_of_sql_filters_gets_only_the_match()
     Ok(())
 }
 
-async fn store_payment() -> TransactionState {
+async fn store_payment(_message_id: String) -> TransactionState {
     TransactionState::Commit
 }
 
-async fn look_up_payment(_order: &[u8]) -> TransactionState {
+async fn look_up_payment(_message_id: String) -> TransactionState {
     TransactionState::Commit
 }
 
 async fn send_in_each_way(client: &Client) -> minimq_client::Result<()> {
+    client.create_topic("Orders").await?;
     let producer = client.producer("shop").build().await?;
     let order = Message::new("Orders", r#"{"total":250}"#)
         .tag("Paid")
@@ -211,25 +212,46 @@ async fn send_in_each_way(client: &Client) -> minimq_client::Result<()> {
 
     let payments = client
         .producer("payments")
-        .transaction_checker(|message| async move { look_up_payment(message.body()).await })
+        .transaction_checker(|message| look_up_payment(message.id()))
         .build()
         .await?;
     let paid = Message::new("Orders", "order-17 is paid");
-    payments
-        .send_in_transaction(paid, |_| async { store_payment().await })
+    let (_, state) = payments
+        .send_in_transaction(paid, |receipt| store_payment(receipt.id))
         .await?;
+    match state {
+        TransactionState::Commit => println!("paid, and the message follows"),
+        TransactionState::Rollback => println!("not paid"),
+        TransactionState::Unknown => println!("the checker will decide"),
+    }
+    assert_eq!(state, TransactionState::Commit);
+    Ok(())
+}
+
+static BILLED: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+
+async fn charge(order: &serde_json::Value) -> anyhow::Result<()> {
+    BILLED.lock().unwrap().push(order.to_string());
+    Ok(())
+}
+
+async fn bill(order: Delivery) -> anyhow::Result<()> {
+    let order: serde_json::Value = order.json()?;
+    anyhow::ensure!(order["total"].is_u64(), "the order has no total");
+    charge(&order).await
+}
+
+#[tokio::test]
+async fn an_order_without_a_total_is_not_billed() -> anyhow::Result<()> {
+    let order = Delivery::builder(Message::new("Orders", "{}")).build()?;
+    let error = bill(order).await.unwrap_err();
+    assert_eq!(error.to_string(), "the order has no total");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_handler_of_the_manual_gets_what_its_producer_sends()
 -> Result<(), Box<dyn std::error::Error>> {
-    static BILLED: std::sync::Mutex<Vec<Vec<u8>>> = std::sync::Mutex::new(Vec::new());
-    async fn bill(order: &[u8]) -> Result<(), String> {
-        BILLED.lock().unwrap().push(order.to_vec());
-        Ok(())
-    }
-
     let cluster = minimq::Cluster::builder().start().await?;
     let client = Client::connect(cluster.name_server()).await?;
     send_in_each_way(&client).await?;
@@ -237,10 +259,10 @@ async fn the_handler_of_the_manual_gets_what_its_producer_sends()
         .push_consumer("billing")
         .subscribe("Orders", Filter::tags("Paid"))
         .start_from(StartFrom::Beginning)
-        .try_run(|order| async move { bill(order.body()).await.map(|()| Outcome::Done) })
+        .run(bill)
         .await?;
     billing.ready().await?;
-    let is_billed = async || *BILLED.lock().unwrap() == [br#"{"total":250}"#];
+    let is_billed = async || *BILLED.lock().unwrap() == [r#"{"total":250}"#];
     let billed = Within(Duration::from_secs(60))
         .attempt_async(is_billed)
         .await;

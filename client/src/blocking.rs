@@ -122,6 +122,14 @@ impl Client {
         Ok(Self(Arc::new(Shared { client, background })))
     }
 
+    /// The blocking form of [`crate::Client::create_topic`].
+    pub fn create_topic(&self, topic: &str) -> Result<()> {
+        let (client, topic) = (self.0.client.clone(), topic.to_owned());
+        self.0
+            .background
+            .run(async move { client.create_topic(&topic).await })
+    }
+
     /// A producer of `group`, with the settings that `set` returns.
     pub fn producer(
         &self,

@@ -80,7 +80,15 @@ impl ClientBuilder {
         self
     }
 
-    /// The account that signs every request.
+    /// The user or account that signs every request. Nodes also need [`tls_ca`](Self::tls_ca).
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(password: String) -> Result<()> {
+    /// let builder = Client::builder().name_servers("mq1:9876;mq2:9876;mq3:9876").tls_ca("cluster.ca.pem");
+    /// let client = builder.credentials(Credentials::new("shop", &password)).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.credentials = Some(CredentialsSource::Fixed(Arc::new(credentials)));
         self
@@ -108,7 +116,7 @@ impl ClientBuilder {
         self
     }
 
-    /// TLS of all connections. Needs the feature `tls`.
+    /// All settings of TLS, such as a client certificate. [`tls_ca`](Self::tls_ca) is usually enough. Needs the feature `tls`.
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.tls = tls;
         self
@@ -349,6 +357,25 @@ impl Client {
     /// ```
     pub fn admin(&self) -> Admin {
         Admin::new(self.core.clone())
+    }
+
+    /// Creates a topic with 8 queues on each broker set, and waits for its route. An existing topic stays as it is, so a service
+    /// can call this at every start. Only a new topic needs the right `Create`.
+    ///
+    /// For other settings, or if the name servers know several clusters, call [`Admin::create_topic_in_cluster`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
+    /// client.create_topic("Orders").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::NoMaster`] while a broker set is away, unless the cluster has a catalog and another set runs.
+    pub async fn create_topic(&self, topic: &str) -> Result<()> {
+        self.core.check_open()?;
+        let topic = self.core.wrap(topic);
+        self.admin().create_topic_unless_exists(&topic).await
     }
 
     /// `ip@instance`, the id of this client at brokers.

@@ -277,6 +277,20 @@ pub enum Error {
         /// The topic.
         topic: String,
     },
+    /// A call has made several requests. One could not be sent, but another may have taken effect.
+    #[error("{source}; another request of this call may have taken effect")]
+    Interrupted {
+        /// Why the call did not finish.
+        source: Box<Error>,
+    },
+    /// A commit or rollback could not be sent. The transaction stays open until the checker decides it, so do not repeat it.
+    #[error(
+        "the end of the transaction was not sent, so the broker will ask the checker: {source}"
+    )]
+    TransactionLeftOpen {
+        /// Why it was not sent.
+        source: Box<Error>,
+    },
 }
 
 /// Servers keep RocketMQ's remarks word for word for its clients. Our users find their remedies on another page than its FAQ.
@@ -313,6 +327,7 @@ impl Error {
             | Error::GroupNotFound { .. }
             | Error::NoQueue { .. }
             | Error::BrokerNotFound { .. }
+            | Error::NoMaster { .. }
             | Error::NoFilterServer { .. }
             | Error::ReceiveLimit { .. }
             | Error::Call(_)
@@ -338,21 +353,29 @@ impl Error {
                     | response::CONSUMER_NOT_ONLINE
                     | response::FLOW_CONTROL
             ),
-            Error::SendFailed { source, .. } | Error::EarlierFailed { source } => {
-                source.is_retryable()
-            }
+            Error::SendFailed { source, .. }
+            | Error::EarlierFailed { source }
+            | Error::Interrupted { source } => source.is_retryable(),
             _ => false,
         }
     }
 
-    /// Whether certainly no server has received the request. Then it can be repeated without creating duplicates.
+    /// Whether certainly no server has received the call's message or change. Then the call can be repeated without creating
+    /// duplicates. Lookups do not count. `false` means that the call may or may not have taken effect.
     pub fn never_sent(&self) -> bool {
         match self {
             Error::Call(error) => error.never_sent(),
-            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => {
-                source.never_sent()
-            }
-            Error::Refused { .. } | Error::BadAnswer { .. } | Error::Timeout { .. } => false,
+            Error::SendFailed { source, .. } => source.never_sent(),
+            Error::Refused { .. }
+            | Error::BadAnswer { .. }
+            | Error::Timeout { .. }
+            | Error::StaleReceipt { .. }
+            | Error::Interrupted { .. }
+            | Error::TransactionLeftOpen { .. } => false,
+            // The offsets of other queues may have been stored.
+            Error::CommitLost { .. } | Error::NotOwner { .. } => false,
+            // A shutdown also ends the calls that wait for a reply or for their batch.
+            Error::Closed => false,
             _ => true,
         }
     }
@@ -364,7 +387,10 @@ impl Error {
             Error::TopicNotFound { .. } | Error::GroupNotFound { .. } => {
                 Some(response::TOPIC_NOT_EXIST)
             }
-            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => source.code(),
+            Error::SendFailed { source, .. }
+            | Error::CommitLost { source, .. }
+            | Error::Interrupted { source }
+            | Error::TransactionLeftOpen { source } => source.code(),
             _ => None,
         }
     }
@@ -380,9 +406,10 @@ impl Error {
                     has_moved.then_some(RefusalKind::NotMaster)
                 }
             },
-            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => {
-                source.refusal_kind()
-            }
+            Error::SendFailed { source, .. }
+            | Error::CommitLost { source, .. }
+            | Error::Interrupted { source }
+            | Error::TransactionLeftOpen { source } => source.refusal_kind(),
             _ => None,
         }
     }
@@ -423,6 +450,11 @@ impl Error {
     pub(crate) fn broker_not_found(broker_name: &str) -> Self {
         let broker_name = broker_name.to_owned();
         Error::BrokerNotFound { broker_name }
+    }
+
+    /// The name servers know no broker at all.
+    pub(crate) fn no_broker() -> Self {
+        Self::broker_not_found("of any name")
     }
 
     pub(crate) fn bad_answer(addr: &str, reason: impl ToString) -> Self {

@@ -34,12 +34,13 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// The class of this error. [`SendFailed`](Self::SendFailed), [`EarlierFailed`](Self::EarlierFailed) and
-    /// [`CommitLost`](Self::CommitLost) have that of their cause.
+    /// The class of this error. One that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of its cause.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::SendFailed { source, .. }
             | Self::EarlierFailed { source }
+            | Self::Interrupted { source }
+            | Self::TransactionLeftOpen { source }
             | Self::CommitLost { source, .. } => source.kind(),
             Self::Refused { code, remark, .. } => {
                 access_failure(*code, remark).unwrap_or_else(|| kind_of_code(*code))

@@ -48,6 +48,18 @@
 //! [`stop`](PushConsumer::stop) and [`run_until`](PushConsumer::run_until). The [`examples`] include an axum service that uses
 //! them. [`Delivery::builder`] makes messages for the tests of your handlers.
 //!
+//! # Which method to take
+//!
+//! | to | take | the other way is for |
+//! |---|---|---|
+//! | connect | [`Client::connect`] | [`Client::builder`]: [TLS and a user](ClientBuilder::credentials) |
+//! | create a topic | [`Client::create_topic`] | [`Admin::create_topic_in_cluster`]: other settings |
+//! | send in order | [`Producer::send_in_group`] | [`Producer::send_keyed`]: a key that the message must not carry |
+//! | send in a transaction | [`Producer::send_in_transaction`] | [`Producer::begin`]: work that does not fit into a closure |
+//! | start a handler | [`PushConsumerBuilder::run`] | [its other forms](PushConsumerBuilder): order, batches, or a `Result` with an [`Outcome`] |
+//! | commit at once | [`PushConsumer::try_commit`] | [`PushConsumer::commit`]: only logging a failure |
+//! | end a consumer | [`PushConsumer::stop`] | [`PushConsumer::shutdown`]: only logging a failure |
+//!
 //! # What is guaranteed
 //!
 //! * **At least once.** A group passes a message only when your code has consumed it, or when it is a dead letter. A message that
@@ -86,6 +98,7 @@ mod core;
 mod credentials;
 mod delivery;
 mod delivery_builder;
+mod effects;
 mod endpoint;
 mod error;
 mod error_kind;

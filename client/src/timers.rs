@@ -9,6 +9,7 @@ use minimq_protocol::timer::{NoHandle, RecallHandle};
 use tokio::time::Instant;
 
 use crate::core::{Core, header_of};
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 use crate::producer::has_moved;
 
@@ -72,6 +73,7 @@ impl Core {
             },
         ) = recall_request(group, handle)?;
         let deadline = Instant::now() + timeout;
+        let mut effects = Effects::None;
         loop {
             let attempt = async {
                 let addr = self.master(&topic, &broker_name).await?;
@@ -80,7 +82,9 @@ impl Core {
                 let header: RecallMessageResponse<'_> = header_of(&addr, &answer)?;
                 Ok(header.msg_id.to_owned())
             };
-            match attempt.await {
+            let result = attempt.await;
+            effects.record(&result);
+            match result {
                 Err(error)
                     if Instant::now() + PAUSE < deadline
                         && (has_moved(&error)
@@ -89,7 +93,7 @@ impl Core {
                     tokio::time::sleep(PAUSE).await;
                     let _ = self.refresh_route(&topic, PAUSE * 5).await;
                 }
-                result => return result,
+                result => return result.map_err(|error| effects.error(error)),
             }
         }
     }

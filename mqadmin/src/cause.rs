@@ -38,7 +38,7 @@ pub(crate) enum Item {
 impl Cause {
     pub(crate) fn of(error: &Error) -> Option<Self> {
         match error {
-            Error::SendFailed { source, .. } => Self::of(source),
+            Error::SendFailed { source, .. } | Error::Interrupted { source } => Self::of(source),
             Error::NameServers { source, .. } | Error::Call(source) => Self::of_call(source),
             Error::Refused {
                 code: NO_PERMISSION,

@@ -220,7 +220,7 @@ fn kind(error: &Error) -> FailureKind {
         Error::NameServers { .. } | Error::Call(_) | Error::Timeout { .. } => {
             FailureKind::Unreached
         }
-        Error::SendFailed { source, .. } => kind(source),
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => kind(source),
         Error::TopicNotFound { .. }
         | Error::GroupNotFound { .. }
         | Error::BrokerNotFound { .. }
@@ -264,7 +264,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             "check that the broker is running and that its brokerIP1 is reachable from here"
         }
         Error::NoFilterServer { .. } => "start mqfiltersrv beside the broker",
-        Error::SendFailed { source, .. } => return advice(source),
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
         Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
             RefusalKind::NotMaster | RefusalKind::Stopping => {
                 "`mqadmin cluster list` shows the master as broker 0; during a handover, try again in a few seconds"

@@ -225,6 +225,20 @@ async fn set_state(cluster: &TestCluster, set: &str, state: SetState) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_creates_a_topic_on_all_active_sets_even_if_one_is_down() {
+    let mut cluster = Setup::sets("abc").start();
+    set_state(&cluster, "broker-a", SetState::Draining).await;
+    cluster.settle();
+    cluster.stop("c");
+    let client = cluster.client().await;
+    client.create_topic("Orders").await.unwrap();
+    cluster.start("c");
+    WAIT.until("the active sets have it", || {
+        queues(&cluster, "Orders") == "broker-b:8 broker-c:8"
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
     let mut cluster = Setup::sets("").start_without_catalog();
     cluster.stop("n0");

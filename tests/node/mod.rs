@@ -5,6 +5,7 @@ mod growing;
 mod keys;
 mod mistakes;
 mod names;
+mod order_service;
 mod private_folders;
 mod released;
 mod replacing;

@@ -13,6 +13,7 @@ use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use tokio::time::Instant;
 
 use super::Admin;
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 
 /// How long a change waits for filter servers that say that they are compiling.
@@ -94,6 +95,7 @@ impl ClusterFilters {
 
     /// What came of a change, from the outcome at each broker. An error if none has taken it.
     fn changed(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
+        let effects = Effects::of(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
             match outcome {
@@ -102,7 +104,7 @@ impl ClusterFilters {
             }
         }
         if done.is_empty() && !missed.is_empty() {
-            return Err(missed.remove(0).1);
+            return Err(effects.error(missed.remove(0).1));
         }
         missed.extend_from_slice(&self.missed);
         Ok(FilterChange {
@@ -180,8 +182,9 @@ impl Admin {
             }
         }
         if brokers.is_empty() {
-            let none = Error::broker_not_found("of any name");
-            return Err(missed.pop().map_or(none, |(_, error)| error));
+            return Err(missed
+                .pop()
+                .map_or_else(Error::no_broker, |(_, error)| error));
         }
         Ok(ClusterFilters { brokers, missed })
     }
@@ -356,8 +359,10 @@ impl Admin {
         for broker in &all.brokers {
             let requests = requests(broker);
             changes.push(async {
+                let mut effects = Effects::None;
                 for request in requests {
-                    until_compiled(|| self.call_long(&broker.addr, request.clone())).await?;
+                    let change = until_compiled(|| self.call_long(&broker.addr, request.clone()));
+                    effects.check(change.await)?;
                 }
                 Ok(())
             });

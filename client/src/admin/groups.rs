@@ -9,6 +9,7 @@ use minimq_protocol::header::DeleteSubscriptionGroupRequest;
 use minimq_protocol::name;
 
 use super::{Admin, dropped};
+use crate::effects::Effects;
 use crate::error::Result;
 
 impl Admin {
@@ -40,7 +41,8 @@ impl Admin {
             } => "attributes",
             _ => return Ok(()),
         };
-        match self.full_group(addr, &group.group_name).await? {
+        let kept = self.full_group(addr, &group.group_name).await;
+        match kept.map_err(|error| Effects::Possible.error(error))? {
             Some(kept) if kept.extras != GroupExtras::default() => Ok(()),
             _ => Err(dropped(addr, setting)),
         }
@@ -71,8 +73,9 @@ impl Admin {
         group: &SubscriptionGroupConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        for (_, addr) in self.masters_of_cluster(cluster).await? {
-            self.create_group(&addr, group).await?;
+        let mut effects = Effects::None;
+        for (_, addr) in self.masters_to_change(cluster).await? {
+            effects.check(self.create_group(&addr, group).await)?;
             done.push(addr);
         }
         Ok(done)

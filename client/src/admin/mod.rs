@@ -16,6 +16,7 @@ mod filters;
 mod groups;
 mod kv;
 mod messages;
+mod new_topic;
 mod offsets;
 mod own;
 mod preflight;
@@ -48,11 +49,32 @@ pub use own::ElectedMaster;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
 use crate::core::{Core, ReadBody, body_of, succeeded};
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 use crate::route::Route;
 use crate::time_limits::FOREVER;
 
-/// Administration of a cluster. Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
+/// Administration of a cluster, from [`Client::admin`](crate::Client::admin). Applications mostly need these calls:
+///
+/// | to | call |
+/// |---|---|
+/// | create a topic by its name | [`Client::create_topic`](crate::Client::create_topic) |
+/// | set a topic's queues or permission | [`create_topic_in_cluster`](Self::create_topic_in_cluster) |
+/// | list the topics | [`topics`](Self::topics) |
+/// | see where a topic's queues begin and end | [`topic_stats`](Self::topic_stats) |
+/// | delete a topic | [`delete_topic`](Self::delete_topic) |
+/// | set a group's retries | [`create_group_in_cluster`](Self::create_group_in_cluster) |
+/// | see a group's lag | [`consume_stats`](Self::consume_stats) |
+/// | move a group to a time | [`reset_offsets`](Self::reset_offsets); if no member runs, [`reset_offsets_offline`](Self::reset_offsets_offline) |
+/// | find a message by its id | [`message`](Self::message) |
+/// | find messages by their key | [`messages_by_key`](Self::messages_by_key) |
+/// | store a WebAssembly filter | [`deploy_filter`](Self::deploy_filter) |
+/// | filter a group's messages | [`attach_filter`](Self::attach_filter) |
+///
+/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The other methods serve tools such
+/// as `mqadmin`. Most of them send one request to the server at `addr`, and name its code in brackets.
+///
+/// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
 pub struct Admin {
     core: Arc<Core>,
@@ -154,8 +176,11 @@ impl Admin {
     async fn every_name_server(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
+        let mut effects = Effects::None;
         for addr in self.name_servers() {
-            match self.call(&addr, request.clone()).await {
+            let answer = self.call(&addr, request.clone()).await;
+            effects.record(&answer);
+            match answer {
                 Ok(_) if !failed => result = Ok(()),
                 Ok(_) => {}
                 Err(error) => {
@@ -170,7 +195,7 @@ impl Admin {
                 }
             }
         }
-        result
+        result.map_err(|error| effects.error(error))
     }
 
     /// The present route of a topic, from a name server.

@@ -15,6 +15,7 @@ use minimq_protocol::{Command, Language};
 
 use super::Admin;
 use crate::core::{body_of, header_of};
+use crate::effects::Effects;
 use crate::error::Result;
 use crate::queue_offsets::{Source, store_offset};
 
@@ -99,11 +100,10 @@ impl Admin {
         forward: bool,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
         let mut all = BTreeMap::new();
+        let mut effects = Effects::None;
         for (_, addr) in self.brokers_of(topic).await? {
-            all.extend(
-                self.reset_offsets_at(&addr, topic, group, timestamp, forward)
-                    .await?,
-            );
+            let reset = self.reset_offsets_at(&addr, topic, group, timestamp, forward);
+            all.extend(effects.check(reset.await)?);
         }
         Ok(all)
     }
@@ -174,33 +174,45 @@ impl Admin {
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
         let mut resets = Vec::new();
+        let mut effects = Effects::None;
         for queue in queues {
-            let addr = self.core.master_or_slave(queue).await?;
-            let broker_offset = self.max_offset(queue).await?;
-            let consumer_offset = self.consumer_offset(group, queue).await?;
-            let timestamp_offset = match timestamp {
-                -1 => broker_offset,
-                _ => self.search_offset(queue, timestamp).await?,
-            };
-            let moves = forward || consumer_offset.is_none_or(|now| timestamp_offset <= now);
-            let new_offset = if moves {
-                timestamp_offset
-            } else {
-                consumer_offset.unwrap_or(timestamp_offset)
-            };
-            if moves {
-                self.set_consumer_offset(&addr, group, queue, new_offset)
-                    .await?;
-            }
-            resets.push(QueueReset {
-                queue: queue.clone(),
-                broker_offset,
-                consumer_offset: consumer_offset.unwrap_or(-1),
-                timestamp_offset,
-                new_offset,
-            });
+            let reset = self.reset_queue_offline(queue, group, timestamp, forward);
+            resets.push(effects.check(reset.await)?);
         }
         Ok(resets)
+    }
+
+    async fn reset_queue_offline(
+        &self,
+        queue: &MessageQueue,
+        group: &str,
+        timestamp: i64,
+        forward: bool,
+    ) -> Result<QueueReset> {
+        let addr = self.core.master_or_slave(queue).await?;
+        let broker_offset = self.max_offset(queue).await?;
+        let consumer_offset = self.consumer_offset(group, queue).await?;
+        let timestamp_offset = match timestamp {
+            -1 => broker_offset,
+            _ => self.search_offset(queue, timestamp).await?,
+        };
+        let moves = forward || consumer_offset.is_none_or(|now| timestamp_offset <= now);
+        let new_offset = if moves {
+            timestamp_offset
+        } else {
+            consumer_offset.unwrap_or(timestamp_offset)
+        };
+        if moves {
+            self.set_consumer_offset(&addr, group, queue, new_offset)
+                .await?;
+        }
+        Ok(QueueReset {
+            queue: queue.clone(),
+            broker_offset,
+            consumer_offset: consumer_offset.unwrap_or(-1),
+            timestamp_offset,
+            new_offset,
+        })
     }
 
     /// The offsets that running members of a group have reached, by client id (223). `client_id` selects one member.
@@ -231,9 +243,9 @@ impl Admin {
         topic: Option<&str>,
         offline: bool,
     ) -> Result<()> {
+        let mut effects = Effects::None;
         for (_, addr) in self.brokers_of_group(from).await? {
-            self.clone_offsets_at(&addr, from, to, topic, offline)
-                .await?;
+            effects.check(self.clone_offsets_at(&addr, from, to, topic, offline).await)?;
         }
         Ok(())
     }

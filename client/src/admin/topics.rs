@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    Attributes, FullTopic, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList,
+    Attributes, ClusterInfo, FullTopic, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList,
     TopicStatsTable, attribute_changes,
 };
 use minimq_protocol::code::{request, response};
@@ -16,6 +16,7 @@ use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
 
 use super::{Admin, dropped, masters};
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 
 pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Result<Command> {
@@ -38,7 +39,7 @@ pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Re
 }
 
 impl Admin {
-    /// Creates or changes a topic at one broker (17).
+    /// Creates or changes a topic at one broker (17). Applications call [`Client::create_topic`](crate::Client::create_topic) instead.
     pub async fn create_topic(&self, addr: &str, topic: &TopicConfig) -> Result<()> {
         self.send_topic(addr, topic, None).await
     }
@@ -59,7 +60,8 @@ impl Admin {
         }
         let kept = self
             .full_topics(addr)
-            .await?
+            .await
+            .map_err(|error| Effects::Possible.error(error))?
             .topic_config_table
             .remove(&topic.topic_name);
         let kept = kept
@@ -101,7 +103,9 @@ impl Admin {
             {
                 Err(dropped(addr, key))
             }
-            answer => answer.map(drop),
+            answer => answer
+                .map(drop)
+                .map_err(|error| Effects::Possible.error(error)),
         }
     }
 
@@ -124,14 +128,17 @@ impl Admin {
     }
 
     /// Creates or changes a topic at every master of a cluster. Returns the addresses of the brokers.
+    ///
+    /// It overwrites the settings of an existing topic. If the defaults will do, call [`Client::create_topic`](crate::Client::create_topic).
     pub async fn create_topic_in_cluster(
         &self,
         cluster: &str,
         topic: &TopicConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        for (_, addr) in self.masters_of_cluster(cluster).await? {
-            self.create_topic(&addr, topic).await?;
+        let mut effects = Effects::None;
+        for (_, addr) in self.masters_to_change(cluster).await? {
+            effects.check(self.create_topic(&addr, topic).await)?;
             done.push(addr);
         }
         Ok(done)
@@ -183,12 +190,13 @@ impl Admin {
     /// Deletes a topic at all masters of a cluster and at all name servers.
     pub async fn delete_topic(&self, topic: &str, cluster: &str) -> Result<()> {
         self.check_name_server_access().await?;
-        for (_, addr) in self.masters_of_cluster(cluster).await? {
-            self.delete_topic_at_broker(&addr, topic).await?;
+        let mut effects = Effects::None;
+        for (_, addr) in self.masters_to_change(cluster).await? {
+            effects.check(self.delete_topic_at_broker(&addr, topic).await)?;
         }
         for addr in self.name_servers() {
-            self.delete_topic_at_name_server(&addr, topic, Some(cluster))
-                .await?;
+            let deletion = self.delete_topic_at_name_server(&addr, topic, Some(cluster));
+            effects.check(deletion.await)?;
         }
         self.core.routes.forget(topic);
         Ok(())
@@ -308,18 +316,35 @@ impl Admin {
 
     /// Masters of a cluster: (broker name, address).
     pub async fn masters_of_cluster(&self, cluster: &str) -> Result<Vec<(String, String)>> {
-        let info = self.cluster_info().await?;
-        let names = info.cluster_addr_table.get(cluster).ok_or_else(|| {
-            let known: Vec<_> = info.cluster_addr_table.keys().map(String::as_str).collect();
-            Error::invalid(
-                "cluster",
-                format!("no cluster {cluster}; known: {}", known.join(", ")),
-            )
-        })?;
-        Ok(masters(
-            names
-                .iter()
-                .filter_map(|name| info.broker_addr_table.get(name)),
-        ))
+        masters_in(&self.cluster_info().await?, cluster)
     }
+
+    /// Fails while there is no master, because a change would then reach nobody.
+    pub(super) async fn masters_to_change(&self, cluster: &str) -> Result<Vec<(String, String)>> {
+        let info = self.cluster_info().await?;
+        if info.cluster_addr_table.is_empty() {
+            return Err(Error::no_broker());
+        }
+        let masters = masters_in(&info, cluster)?;
+        if masters.is_empty() {
+            let broker_name = info.cluster_addr_table[cluster].join(", ");
+            return Err(Error::NoMaster { broker_name });
+        }
+        Ok(masters)
+    }
+}
+
+fn masters_in(info: &ClusterInfo, cluster: &str) -> Result<Vec<(String, String)>> {
+    let names = info.cluster_addr_table.get(cluster).ok_or_else(|| {
+        let known: Vec<_> = info.cluster_addr_table.keys().map(String::as_str).collect();
+        Error::invalid(
+            "cluster",
+            format!("no cluster {cluster}; known: {}", known.join(", ")),
+        )
+    })?;
+    Ok(masters(
+        names
+            .iter()
+            .filter_map(|name| info.broker_addr_table.get(name)),
+    ))
 }

@@ -17,6 +17,8 @@ use crate::error::{Error, Result};
 
 /// A message that stays with the application for this long is reported.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// So is a message that has failed this often, if later ones wait for it.
+pub(super) const STALLED_AFTER_FAILURES: i32 = 3;
 /// How far a reader of events may fall behind.
 const MAX_UNREAD_EVENTS: usize = 256;
 

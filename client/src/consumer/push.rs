@@ -20,7 +20,16 @@ use crate::filter::Filter;
 use crate::hooks::ConsumeHook;
 use crate::rebalance::Allocation;
 
-/// Settings of a [`PushConsumer`]. One of three methods starts it, depending on the kind of handler.
+/// Settings of a [`PushConsumer`]. Start it with [`run`](Self::run), unless you need another row or column:
+///
+/// | the handler gets | it returns `()`, `Result<(), E>` or an outcome | it returns a `Result` with an outcome |
+/// |---|---|---|
+/// | one message | [`run`](Self::run) | [`try_run`](Self::try_run) |
+/// | one message, in order | [`run_ordered`](Self::run_ordered) | [`try_run_ordered`](Self::try_run_ordered) |
+/// | several messages | [`run_batched`](Self::run_batched) | [`try_run_batched`](Self::try_run_batched) |
+///
+/// Write a handler that uses `?` as an `async fn`. In a closure, the compiler cannot infer the type of the error (E0282 or E0283),
+/// unless you name it as in the example of [`try_run`](Self::try_run).
 #[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
     plan: Plan,
@@ -178,7 +187,19 @@ impl PushConsumerBuilder {
         .await
     }
 
-    /// Like [`Self::run`], for a handler that returns a `Result<Outcome, E>`.
+    /// Like [`Self::run`], for a handler that returns a `Result<Outcome, E>`: it uses `?`, and also rejects or delays messages.
+    ///
+    /// ```no_run
+    /// # use minimq_client::Outcome;
+    /// # async fn example(builder: minimq_client::PushConsumerBuilder) -> minimq_client::Result<()> {
+    /// let consumer = builder
+    ///     .try_run(async |message| -> anyhow::Result<Outcome> {
+    ///         let cents: u64 = str::from_utf8(message.body())?.parse()?;
+    ///         Ok(if cents == 0 { Outcome::Reject } else { Outcome::Done })
+    ///     })
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn try_run<F, Fut, O, E>(self, handler: F) -> Result<PushConsumer>
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -231,7 +252,7 @@ impl std::fmt::Debug for PushConsumerBuilder {
 }
 
 /// Calls a handler with each message. Cheap to clone. When the last clone is dropped, consumption ends in the
-/// background, as after [`shutdown`](Self::shutdown).
+/// background, as after [`stop`](Self::stop).
 ///
 /// Each message is delivered at least once. It is delivered again if its handler fails, if this process ends before
 /// the offset is committed, and sometimes when the queue gets a new owner. All members of a group must have the same
@@ -287,21 +308,20 @@ impl PushConsumer {
         self.handle.figures().await
     }
 
-    /// Commits the consumed messages and waits until the brokers have stored the offsets. It logs a failure, which
-    /// [`try_commit`](Self::try_commit) returns.
+    /// As [`try_commit`](Self::try_commit), for a caller that cannot act on a failure: it is only logged.
     pub async fn commit(&self) {
         if let Err(error) = self.try_commit().await {
             tracing::warn!(group = self.group(), %error, "a commit has failed");
         }
     }
 
-    /// As [`commit`](Self::commit). It also fails if a commit was [lost](crate::Error::CommitLost) since the last call.
+    /// Commits the consumed messages now, and waits until the brokers have stored the offsets. Few programs need this, because the
+    /// consumer commits regularly and at its stop. It also fails if a commit was [lost](crate::Error::CommitLost) since the last call.
     pub async fn try_commit(&self) -> Result<()> {
         self.handle.commit().await
     }
 
-    /// Stops pulling, waits for running handlers, commits, unlocks the queues, and leaves the group. It is
-    /// [`stop`](Self::stop), but only logs a lost commit.
+    /// As [`stop`](Self::stop), for a caller that cannot act on a lost commit: it is only logged.
     pub async fn shutdown(&self) {
         _ = self.stop().await;
     }

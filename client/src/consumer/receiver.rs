@@ -181,7 +181,7 @@ impl Receiver {
         self.handle.figures().await
     }
 
-    /// Leaves the group, and gives back the messages that [`receive`](Self::receive) has not returned yet.
+    /// As [`stop`](Self::stop), without its result. Both give back the messages that [`receive`](Self::receive) has not returned yet.
     pub async fn shutdown(&self) {
         _ = self.stop().await;
     }

@@ -17,7 +17,7 @@ use super::handler::{Handler, HandlerFn};
 use super::inspection::running_info;
 use super::membership::Membership;
 use super::pulling::{AssignedQueue, Assignment, keep_balanced};
-use super::receiving::{Inbox, handle_each};
+use super::receiving::{Inbox, handle_each, report_stalls};
 use super::settings::Settings;
 use crate::Delivery;
 use crate::core::{ConsumerMember, Core};
@@ -111,6 +111,7 @@ impl Plan {
             }
             Mode::Receiving(inbox) => {
                 membership.spawn(inbox.clone().follow_routes());
+                membership.spawn(report_stalls(inbox.clone()));
                 inbox.begun().await;
                 if let Some(handler) = &handle.handler {
                     membership.spawn(handle_each(inbox.clone(), handler.clone()));

@@ -147,8 +147,8 @@ impl Producer {
         self.shared().send(&outgoing, Target::Queue(&queue)).await
     }
 
-    /// As [`send_keyed`](Self::send_keyed), and the message belongs to this *message group*. Consumers that receive in order get one message
-    /// of a group at a time, and a failing one holds up only its own group.
+    /// Sends a message in a *message group*, such as one order, whose messages keep their order. Consumers that receive in order get one
+    /// message of a group at a time, and a failing one holds up only its own group. The queue is that of [`send_keyed`](Self::send_keyed).
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
@@ -157,6 +157,9 @@ impl Producer {
     /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
     /// While a broker is away, keys move to other queues and lose their order, unless the producer has
     /// [`strict_order`](crate::ProducerBuilder::strict_order).
+    ///
+    /// Prefer [`send_in_group`](Self::send_in_group). This method leaves the key out of the message, so a consumer in receive mode
+    /// keeps the order of the whole queue.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -271,7 +274,8 @@ impl Producer {
         self.shared().sends.figures()
     }
 
-    /// Sends a message that consumers see only after [`Transaction::commit`].
+    /// Sends a message that consumers see only after [`Transaction::commit`]. Prefer
+    /// [`send_in_transaction`](Self::send_in_transaction), unless your work does not fit into a closure.
     ///
     /// The producer needs a [`transaction_checker`](crate::ProducerBuilder::transaction_checker), which also decides if this is cancelled.
     ///
@@ -296,6 +300,14 @@ impl Producer {
 
     /// Sends a message, runs `local`, and commits or rolls back depending on its result. If that decision is lost or
     /// is [`TransactionState::Unknown`], the broker asks the checker later.
+    ///
+    /// | result | `local` | the message |
+    /// |---|---|---|
+    /// | `Ok`, and the receipt's status is [`SendStatus::Stored`] | has run, and returned this state | follows the state, or else the checker |
+    /// | `Ok` with another status; the state is `Rollback` | has not run, because the broker could still lose the message | is rolled back |
+    /// | `Err` | has not run | may come before the checker, unless [`Error::never_sent`] |
+    ///
+    /// So check the state: `Ok` alone does not say that the work is done.
     pub async fn send_in_transaction<F, Fut>(
         &self,
         message: Message,
@@ -307,12 +319,14 @@ impl Producer {
     {
         let transaction = self.begin(message).await?;
         let receipt = transaction.receipt().clone();
-        if receipt.status != SendStatus::Stored {
-            transaction.rollback().await?;
-            return Ok((receipt, TransactionState::Rollback));
+        let state = match receipt.status {
+            SendStatus::Stored => local(receipt.clone()).await,
+            _ => TransactionState::Rollback,
+        };
+        // An error would make the caller repeat work that is done.
+        if let Err(error) = transaction.end(state).await {
+            tracing::warn!(group = self.group(), id = receipt.id, ?state, "{error}");
         }
-        let state = local(receipt.clone()).await;
-        transaction.end(state).await?;
         Ok((receipt, state))
     }
 

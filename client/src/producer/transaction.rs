@@ -42,17 +42,27 @@ impl Transaction {
     }
 
     /// Delivers the message. The request has no answer. If it is lost, the broker asks the checker.
+    ///
+    /// # Errors
+    /// [`Error::TransactionLeftOpen`]. The checker decides then too, so do not repeat the transaction.
     pub async fn commit(self) -> Result<()> {
         self.end(TransactionState::Commit).await
     }
 
-    /// Discards the message.
+    /// Discards the message. Fails as [`commit`](Self::commit) does.
     pub async fn rollback(self) -> Result<()> {
         self.end(TransactionState::Rollback).await
     }
 
-    /// Ends the transaction in this way.
+    /// Ends the transaction in this way. Fails as [`commit`](Self::commit) does.
     pub async fn end(self, state: TransactionState) -> Result<()> {
+        let sent = self.send_end(state).await;
+        sent.map_err(|error| Error::TransactionLeftOpen {
+            source: Box::new(error),
+        })
+    }
+
+    async fn send_end(self, state: TransactionState) -> Result<()> {
         let broker = &self.receipt.queue.broker_name;
         let addr = self.shared.core.master(&self.topic, broker).await?;
         let offset_id: OffsetId = self

@@ -1,8 +1,10 @@
 //! [`Fake`] is name server, broker and filter server at once. It records all requests, and tests can script its answers.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use minimq_client::{Client, ClientBuilder, SerializeType};
 use minimq_protocol::body::{
@@ -20,6 +22,7 @@ use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, ServerTls, Service,
 };
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::WAIT;
 
@@ -37,13 +40,27 @@ pub enum Reply {
     Wait,
 }
 
+/// What becomes of the request at which a fake goes away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastRequest {
+    Answered,
+    Unanswered,
+}
+
+struct Departure {
+    /// Counts from 1.
+    at_request: usize,
+    last: LastRequest,
+    reached: oneshot::Sender<()>,
+}
+
 type Script = Box<dyn FnMut(&Command) -> Reply + Send>;
 
 #[derive(Clone)]
 pub struct Fake {
     pub addr: SocketAddr,
     state: Arc<State>,
-    _server: Arc<ServerHandle>,
+    server: Arc<ServerHandle>,
 }
 
 struct State {
@@ -53,6 +70,7 @@ struct State {
     filters: Mutex<bool>,
     other_filter_servers: Mutex<Vec<String>>,
     is_hung: Mutex<bool>,
+    departure: Mutex<Option<Departure>>,
     members: Mutex<Vec<String>>,
     /// Number of filter uploads to refuse because the filter is still being compiled. Pulls with a filter are refused until then.
     refused_uploads: Mutex<usize>,
@@ -75,12 +93,24 @@ impl Fake {
 
     /// The same with these TLS settings.
     pub async fn start_with(broker: &str, tls: ServerTls) -> Self {
+        Self::start_at(Ipv4Addr::LOCALHOST, broker, tls)
+    }
+
+    /// Starts a fake at a loopback address of its own, so that no other test gets its port when it goes away.
+    pub fn start_on_own_host(broker: &str) -> Self {
+        static NEXT_HOST: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 77, 0, 1).to_bits());
+        let host = NEXT_HOST.fetch_add(1, Ordering::Relaxed);
+        Self::start_at(host.into(), broker, ServerTls::default())
+    }
+
+    fn start_at(host: Ipv4Addr, broker: &str, tls: ServerTls) -> Self {
         let state = Arc::new(State {
             broker: broker.to_owned(),
             own: Mutex::default(),
             filters: Mutex::new(true),
             other_filter_servers: Mutex::default(),
             is_hung: Mutex::default(),
+            departure: Mutex::default(),
             members: Mutex::default(),
             refused_uploads: Mutex::default(),
             wants_upload: Mutex::default(),
@@ -92,7 +122,7 @@ impl Fake {
         });
         let config = ServerConfig {
             tls,
-            ..ServerConfig::new("127.0.0.1:0".parse().unwrap())
+            ..ServerConfig::new((host, 0).into())
         };
         let server = Server::bind(config, Arc::new(Serving(state.clone())))
             .unwrap()
@@ -102,7 +132,7 @@ impl Fake {
         Self {
             addr,
             state,
-            _server: Arc::new(server),
+            server: Arc::new(server),
         }
     }
 
@@ -130,6 +160,29 @@ impl Fake {
     /// From now on it answers no request.
     pub fn hang(&self) {
         *self.state.is_hung.lock() = true;
+    }
+
+    /// Closes its port and its connections.
+    pub async fn go_away(&self) {
+        self.server.shutdown(Duration::ZERO).await;
+    }
+
+    /// Goes away when it has received so many requests.
+    pub fn go_away_at(&self, at_request: usize, last: LastRequest) {
+        let (reached, is_reached) = oneshot::channel();
+        *self.state.departure.lock() = Some(Departure {
+            at_request,
+            last,
+            reached,
+        });
+        let server = Arc::downgrade(&self.server);
+        tokio::spawn(async move {
+            if is_reached.await.is_ok()
+                && let Some(server) = server.upgrade()
+            {
+                server.shutdown(Duration::ZERO).await;
+            }
+        });
     }
 
     /// Refuses this many filter uploads, as if the filter were still being compiled.
@@ -228,6 +281,10 @@ impl Fake {
         responder.respond(answer.expect("it has a usual answer"));
     }
 
+    pub fn all_requests(&self) -> Vec<Command> {
+        self.state.requests.lock().clone()
+    }
+
     /// All requests with this code so far.
     pub fn requests(&self, code: i32) -> Vec<Command> {
         let all = self.state.requests.lock();
@@ -269,6 +326,15 @@ impl Service for Serving {
         let state = &self.0;
         let id = command.id();
         state.requests.lock().push(command.clone());
+        let count = state.requests.lock().len();
+        if let Some(departure) = state
+            .departure
+            .lock()
+            .take_if(|departure| count >= departure.at_request)
+        {
+            *state.is_hung.lock() = departure.last == LastRequest::Unanswered;
+            _ = departure.reached.send(());
+        }
         let reply = match state.scripts.lock().get_mut(&command.code) {
             _ if *state.is_hung.lock() => Reply::Wait,
             Some(script) => script(&command),

@@ -25,6 +25,7 @@ use crate::Delivery;
 use crate::consumer::handler::Handler;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerEvent;
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 use crate::panics::contain;
 use crate::queue_offsets::Source;
@@ -315,9 +316,13 @@ impl Assignment {
         let commits = queues
             .iter()
             .map(|queue| commit(&self.owner.store, queue, CommitKind::Confirmed));
-        let results = join_all(commits).await;
+        let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        results.into_iter().collect()
+        results.retain(|result| !matches!(result, Ok(Effects::None)));
+        let mut effects = Effects::of(&results);
+        results
+            .into_iter()
+            .try_for_each(|result| effects.check(result).map(drop))
     }
 
     pub(in crate::consumer) async fn committed(&self, queue: &MessageQueue) -> Result<Option<i64>> {

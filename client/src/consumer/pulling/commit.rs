@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::offset_store::{CommitKind, OffsetStore};
 use super::queue::{AssignedQueue, Phase};
 use crate::consumer::status::ConsumerPart;
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 
 /// An unchanged offset is committed again after this time, in case the broker has lost it.
@@ -18,7 +19,7 @@ pub(super) async fn commit(
     store: &OffsetStore,
     queue: &AssignedQueue,
     kind: CommitKind,
-) -> Result<()> {
+) -> Result<Effects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
     let is_done = last.offset == Some(offset)
@@ -27,7 +28,7 @@ pub(super) async fn commit(
             CommitKind::Oneway => last.at.elapsed() < RECOMMIT,
         };
     if is_done || last.is_final || matches!(queue.phase(), Phase::MovesTo(_)) {
-        return Ok(());
+        return Ok(Effects::None);
     }
     if matches!(store, OffsetStore::Broker { .. }) {
         check_ownership(queue).await?;
@@ -37,7 +38,7 @@ pub(super) async fn commit(
         kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
     last.offset = Some(offset);
     last.at = Instant::now();
-    Ok(())
+    Ok(Effects::Possible)
 }
 
 async fn check_ownership(queue: &AssignedQueue) -> Result<()> {

@@ -12,15 +12,13 @@ use super::send_back::SendBack;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::consumer::handler::Handler;
+use crate::consumer::health::STALLED_AFTER_FAILURES;
 use crate::consumer::membership::Membership;
 use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MIN_PERIOD;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 use crate::process_queue::ProcessQueue;
-
-/// After so many failures of one message, its queue counts as stalled.
-const STALLED_AFTER_FAILURES: i32 = 3;
 
 /// Consumes a queue until it drains. A handler that is running then continues.
 pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {

@@ -218,7 +218,9 @@ impl Owner {
         };
         progress.draining = None;
         let committed = match end {
-            End::Drained => commit(&self.store, &queue, CommitKind::Confirmed).await,
+            End::Drained => commit(&self.store, &queue, CommitKind::Confirmed)
+                .await
+                .map(drop),
             End::LockLost => Err(queue.not_owner()),
         };
         // Nothing comes again from a queue of which nothing was consumed.

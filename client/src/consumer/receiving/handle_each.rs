@@ -12,11 +12,9 @@ use super::receipt::{Settler, is_transient};
 use super::taken::Taken;
 use crate::Delivery;
 use crate::consumer::handler::Handler;
-use crate::consumer::health::STALLED_AFTER;
 use crate::consumer::membership::Membership;
 use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
-use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
 /// A call keeps its permit while it is settled, so that the consumer does not outrun its broker. After this time it frees it for the
@@ -77,7 +75,6 @@ async fn handle(
         // The broker takes the messages back when this member leaves.
         () = settler.drained.cancelled() => return,
         handled = handler.call(messages[0].queue(), &deliveries) => handled,
-        () = report_stall(&settler.membership, &messages[0]) => unreachable!("it never returns"),
     };
     let outcomes = messages.iter().enumerate();
     let mut settling =
@@ -90,23 +87,6 @@ async fn handle(
     {
         drop(permit);
         settling.await;
-    }
-}
-
-async fn report_stall(membership: &Membership, message: &Delivery) {
-    tokio::time::sleep(STALLED_AFTER).await;
-    let queue = message.queue().clone();
-    let indicator = membership
-        .health
-        .indicator(ConsumerPart::Queue(queue.clone()));
-    let error = Error::Stalled {
-        queue,
-        offset: message.queue_offset(),
-        reason: "no handler has finished it".to_owned(),
-    };
-    loop {
-        indicator.fails(&error);
-        tokio::time::sleep(STALLED_AFTER).await;
     }
 }
 

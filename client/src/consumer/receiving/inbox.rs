@@ -80,6 +80,7 @@ impl Inbox {
             settler: Arc::new(Settler {
                 membership,
                 held: AtomicUsize::new(0),
+                unsettled: Mutex::default(),
                 drained: CancellationToken::new(),
             }),
             receiving,
@@ -415,7 +416,8 @@ impl Inbox {
             .received_queues(group)
             .await
             .ok()?;
-        let is_unknown = |error: &Error| !matches!(error, Error::ReceiveLimit { .. });
+        let is_unknown =
+            |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
         if status.state == ConsumerState::Starting
             || status

@@ -10,11 +10,14 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, MessageQueue};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{AckMessageRequest, LAST_ERROR, ReceiptHandle, STALE, error_text};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::unsettled::Unsettled;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MAX_INVISIBLE;
+use crate::effects::Effects;
 use crate::error::{Error, Result};
 use crate::timers::ms_text;
 
@@ -56,6 +59,7 @@ pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages exist in this process.
     pub(super) held: AtomicUsize,
+    pub(super) unsettled: Mutex<Unsettled>,
     /// Cancelled at the end of a stop's drain. From then on no request is repeated, and no handler runs.
     pub(super) drained: CancellationToken,
 }
@@ -63,6 +67,9 @@ pub(super) struct Settler {
 impl Settler {
     /// Sends one request to each broker.
     pub(super) async fn acknowledge(&self, mut receipts: Vec<&Receipt>) -> Result<()> {
+        for receipt in &receipts {
+            self.unsettled.lock().forget(&receipt.queue, receipt.offset);
+        }
         receipts.sort_unstable();
         let mut by_broker = BTreeMap::<&str, Vec<BatchAck>>::new();
         for run in receipts.chunk_by(|a, b| a.shares_item_with(b)) {
@@ -99,7 +106,11 @@ impl Settler {
                     .await
             }));
         }
-        join_all(requests).await.into_iter().collect()
+        let results = join_all(requests).await;
+        let mut effects = Effects::of(&results);
+        results
+            .into_iter()
+            .try_for_each(|result| effects.check(result))
     }
 
     pub(super) async fn change(
@@ -126,6 +137,7 @@ impl Settler {
             Change::Retry | Change::Reject => "-1".to_owned(),
             Change::GiveBack => "0".to_owned(),
         };
+        self.record(receipt, change, error.as_deref());
         let handle = ReceiptHandle {
             pop_time: receipt.pop_time,
             invisible_time: 0,
@@ -164,16 +176,28 @@ impl Settler {
         self.send(&queue.topic, &queue.broker_name, request).await
     }
 
+    fn record(&self, receipt: &Receipt, change: Change, error: Option<&str>) {
+        let (queue, offset) = (&receipt.queue, receipt.offset);
+        let mut unsettled = self.unsettled.lock();
+        match change {
+            Change::Extend(_) => {}
+            Change::Retry | Change::RetryAfter(_) => unsettled.failed(queue, offset, error),
+            Change::Reject => unsettled.forget(queue, offset),
+            Change::GiveBack => unsettled.returned(queue, offset),
+        }
+    }
+
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
         let core = &self.membership.core;
         let begun = Instant::now();
+        let mut effects = Effects::None;
         loop {
             let called = async {
                 let addr = core.master(topic, broker_name).await?;
                 core.call(&addr, request.clone(), core.settings.request_timeout)
                     .await
             };
-            match called.await {
+            match effects.check(called.await) {
                 Ok(answer) if answer.ext.contains(STALE) => {
                     return Err(Error::StaleReceipt {
                         reason: answer.remark().to_owned(),
@@ -200,6 +224,9 @@ impl Settler {
 
 /// Whether an error may pass without anybody's help.
 pub(super) fn is_transient(error: &Error) -> bool {
+    if let Error::Interrupted { source } = error {
+        return is_transient(source);
+    }
     error.refusal_kind().is_some()
         || matches!(
             error,

@@ -26,6 +26,12 @@ pub struct Taken {
 impl Taken {
     pub(super) fn new(settler: Arc<Settler>, delivery: Delivery, receipt: Receipt) -> Self {
         settler.held.fetch_add(1, Ordering::Relaxed);
+        settler.unsettled.lock().received(
+            &receipt.queue,
+            receipt.offset,
+            receipt.pop_time,
+            delivery.attempts(),
+        );
         Self {
             _charge: settler.membership.budget.charge(delivery.body().len()),
             settler,
@@ -74,6 +80,8 @@ impl Taken {
 impl Drop for Taken {
     fn drop(&mut self) {
         self.settler.held.fetch_sub(1, Ordering::Relaxed);
+        let (receipt, mut unsettled) = (&self.receipt, self.settler.unsettled.lock());
+        unsettled.dropped(&receipt.queue, receipt.offset, receipt.pop_time);
     }
 }
 

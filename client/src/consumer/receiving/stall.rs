@@ -1,0 +1,92 @@
+//! Reports a queue with a message that stays with the application, or that keeps failing while later ones wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::Command;
+use minimq_protocol::body::{FullGroup, ReceivedQueue};
+use minimq_protocol::code::request;
+use minimq_protocol::header::GetSubscriptionGroupConfigRequest;
+use minimq_protocol::json;
+
+use super::inbox::Inbox;
+use super::unsettled::Progress;
+use crate::Admin;
+use crate::consumer::membership::Membership;
+use crate::consumer::status::ConsumerPart;
+use crate::core::body_of;
+use crate::error::{Error, Result};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// What one broker says about the group.
+#[derive(Default)]
+struct GroupAtBroker {
+    queues: Vec<ReceivedQueue>,
+    is_ordered: bool,
+}
+
+/// Never returns. Brokers are asked only while a message is suspect.
+pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
+    let (membership, unsettled) = (inbox.membership(), &inbox.settler.unsettled);
+    let asks_for_order = membership
+        .settings
+        .receiving
+        .is_some_and(|receiving| receiving.in_order);
+    let mut indicators = BTreeMap::new();
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let suspects = unsettled.lock().suspects();
+        let brokers = BTreeSet::from_iter(suspects.iter().map(|queue| queue.broker_name.clone()));
+        let answers = brokers.into_iter().map(|broker| async move {
+            // The sources report a broker that does not answer.
+            let group = ask(membership, &broker).await.unwrap_or_default();
+            (broker, group)
+        });
+        let groups = BTreeMap::from_iter(join_all(answers).await);
+        let mut former = std::mem::take(&mut indicators);
+        for queue in suspects {
+            let group = &groups[&queue.broker_name];
+            let received = group
+                .queues
+                .iter()
+                .find(|received| received.queue == *queue);
+            let progress = Progress {
+                oldest_offset: received.map(|received| received.oldest_offset),
+                is_ordered: asks_for_order || group.is_ordered,
+            };
+            let Some(error) = unsettled.lock().find_stall(&queue, &progress) else {
+                continue;
+            };
+            let part = ConsumerPart::Queue((*queue).clone());
+            let indicator = former
+                .remove(&queue)
+                .unwrap_or_else(|| membership.health.indicator(part));
+            indicator.fails(&error);
+            indicators.insert(queue, indicator);
+        }
+    }
+}
+
+async fn ask(membership: &Membership, broker_name: &str) -> Result<GroupAtBroker> {
+    let Membership { core, group, .. } = membership;
+    let addr = core
+        .routes
+        .master(broker_name)
+        .ok_or_else(|| Error::broker_not_found(broker_name))?;
+    let queues = Admin::new(core.clone())
+        .received_queues_at(&addr, group)
+        .await?;
+    let header = GetSubscriptionGroupConfigRequest { group };
+    let request = Command::request_with(request::GET_SUBSCRIPTIONGROUP_CONFIG, &header);
+    let answer = core
+        .call(&addr, request, core.settings.request_timeout)
+        .await?;
+    let settings: FullGroup = body_of(&addr, &answer, json::decode)?;
+    Ok(GroupAtBroker {
+        queues,
+        is_ordered: settings.extras.consume_message_orderly == Some(true),
+    })
+}

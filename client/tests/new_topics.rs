@@ -1,0 +1,42 @@
+//! Creating a topic is one call with a name.
+
+use minimq_client::{Client, Error, ErrorKind};
+
+use crate::support::{Cluster, WAIT};
+
+async fn queue_count(client: &Client, topic: &str) -> usize {
+    client
+        .admin()
+        .topic_route(topic)
+        .await
+        .unwrap()
+        .writable
+        .len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_topic_is_on_all_sets_and_an_existing_one_stays_as_it_is() {
+    let mut cluster = Cluster::start().await;
+    cluster.topic("Old", 3).await;
+    cluster.start_second_broker().await;
+    cluster.topic("OnBoth", 1).await;
+    let client = cluster.client().await;
+    for (topic, queues) in [("New", 16), ("New", 16), ("Old", 3)] {
+        client.create_topic(topic).await.unwrap();
+        assert_eq!(queue_count(&client, topic).await, queues);
+    }
+    let error = client.create_topic("bad name").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidInput);
+
+    let tenant = cluster.client_builder().namespace("tenant");
+    let create = || minimq_client::blocking::Client::new(tenant)?.create_topic("Old");
+    tokio::task::spawn_blocking(create).await.unwrap().unwrap();
+    assert_eq!(queue_count(&client, "tenant%Old").await, 16);
+
+    cluster.stop_broker().await;
+    let refusal = async || client.create_topic("Old").await.err();
+    let error = WAIT
+        .until_async("the topic has lost its route", refusal)
+        .await;
+    assert!(matches!(error, Error::NoMaster { .. }), "{error}");
+}
