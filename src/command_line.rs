@@ -1,17 +1,19 @@
 //! The program `minimq`: starts a whole cluster with one command.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use minimq_common::config::{Reading, Value};
+use minimq_common::grpc::AccessAddress;
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
+use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
 use crate::cluster::CatalogMode;
 use crate::cluster::security::Security;
@@ -81,13 +83,24 @@ struct Options {
     #[arg(long, conflicts_with = "catalog")]
     no_catalog: bool,
     /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a free one if
-    /// that is in use; it serves this machine only.
+    /// that is in use.
     #[arg(long)]
     no_console: bool,
+    /// Address on which the console listens. Without access control, anyone who can connect to it can change the cluster.
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        default_value = "127.0.0.1",
+        conflicts_with = "no_console"
+    )]
+    console_host: IpAddr,
     /// Do not start the proxy, which serves the gRPC SDKs of RocketMQ 5.x. Its port is 8081 (with --port: PORT + 4), or a free one if
     /// that is in use.
     #[arg(long)]
     no_proxy: bool,
+    /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "no_proxy")]
+    advertise: Option<AccessAddress>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -238,6 +251,15 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         let (key, value) = key_and_value(pair)?;
         builder = builder.set(key, value);
     }
+    if let Some(address) = &options.advertise {
+        if options.brokers > 1 {
+            return Err(
+                "--advertise leads classic clients to one broker set: leave out --brokers"
+                    .to_owned(),
+            );
+        }
+        builder = builder.set(ACCESS_ADDRESS, address.as_str());
+    }
     Ok(builder)
 }
 
@@ -325,7 +347,7 @@ fn start(options: &Options) -> Result<(), String> {
             Some(base) => base.saturating_add(1),
             None => 9877,
         };
-        let console = if options.no_console { None } else { start_console(cluster.name_server(), console_port, tls, security.has_access_control) };
+        let console = if options.no_console { None } else { start_console(cluster.name_server(), SocketAddr::new(options.console_host, console_port), tls, security.has_access_control) };
         if is_enforced {
             ready::announce("TLS is enforced: add --tls to the commands below");
         }
@@ -340,19 +362,20 @@ fn start(options: &Options) -> Result<(), String> {
 /// Starts the console, unless this build has none. If it fails, the cluster runs without it.
 pub(crate) fn start_console(
     name_server: &str,
-    port: u16,
+    bind: SocketAddr,
     tls: Vec<(String, String)>,
     has_access_control: bool,
 ) -> Option<Console> {
     if !cfg!(feature = "console") {
         return None;
     }
-    let start = if has_access_control {
-        Console::start_with_login
-    } else {
-        Console::start_with
-    };
-    start(name_server, port, tls)
+    if !has_access_control && !bind.ip().is_loopback() {
+        eprintln!(
+            "warning: the console listens on {} without access control: anyone who can connect to it can change the cluster",
+            bind.ip()
+        );
+    }
+    Console::start_on(name_server, bind, tls, has_access_control)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

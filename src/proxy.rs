@@ -87,7 +87,7 @@ mod role {
             let is_shared = ["grpc", "tls."]
                 .iter()
                 .any(|prefix| key.name.starts_with(prefix))
-                || ["namesrvAddr", "bindAddress"].contains(&key.name);
+                || ["namesrvAddr", "bindAddress", "gatewayEnable"].contains(&key.name);
             if let Some(value) = value.filter(|_| is_shared) {
                 shared.push((key.name, value));
             }
@@ -96,6 +96,7 @@ mod role {
             "rocketMQClusterName",
             broker.broker.broker_cluster_name.clone(),
         ));
+        shared.push(("gatewayBrokerName", broker.broker.broker_name.clone()));
         if broker.server.use_tls {
             shared.push(("tls.enable", "true".to_owned()));
         }

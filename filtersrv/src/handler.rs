@@ -84,12 +84,14 @@ fn check_access(
     };
     // A change counts as soon as the broker has confirmed it. A reload only before refusals would miss a withdrawn right.
     reload_changed_users(access);
-    let caller = access.identify(&Request {
+    let source = connection.source();
+    let request = Request {
         code: command.code,
         fields: || command.ext.iter(),
         body: &command.body,
-        peer: connection.peer().ip(),
-    })?;
+        peer: source.peer,
+    };
+    let caller = access.identify_via(&request, source.gateway_client)?;
     let rights = Rights::of(access, caller);
     if DECLARED.contains(&command.code) {
         rights.require_named(command)?;

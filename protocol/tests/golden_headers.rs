@@ -174,8 +174,11 @@ const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
     31032, 31034, 31041, 31043, 31060, 31061, 400, 401, 200151, 31086, 31073, 31052, 31053, 31110,
-    31111, 31112, 31125,
+    31111, 31112, 31125, 31064, 31130,
 ];
+
+/// Requests that set up a connection through a gateway. Their fields are in `internal::gateway`.
+const OF_GATEWAYS: &[i32] = &[31062, 31063];
 
 /// Requests that nobody serves.
 const UNSERVED: &[i32] = &[13, 22, 23, 27, 209, 210, 211, 212, 213, 214];
@@ -253,7 +256,7 @@ fn a_typed_header_reads_and_writes_all_fields_of_its_frames() {
 #[test]
 fn every_request_code_is_typed_or_has_no_fields_or_nobody_serves_it() {
     let known = |code: &i32| {
-        [TYPED, WITHOUT_FIELDS, UNSERVED]
+        [TYPED, WITHOUT_FIELDS, OF_GATEWAYS, UNSERVED]
             .iter()
             .any(|list| list.contains(code))
     };
@@ -262,7 +265,7 @@ fn every_request_code_is_typed_or_has_no_fields_or_nobody_serves_it() {
         .filter(|(code, _)| !known(code))
         .collect();
     assert!(untyped.is_empty(), "codes not typed yet: {untyped:?}");
-    for code in [TYPED, WITHOUT_FIELDS, UNSERVED].concat() {
+    for code in [TYPED, WITHOUT_FIELDS, OF_GATEWAYS, UNSERVED].concat() {
         assert!(request::name(code).is_some(), "{code} is in no table");
     }
 }

@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use clap::Parser;
 use minimq_common::config::Config;
-use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
+use minimq_common::grpc::{
+    AccessAddress, PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options,
+};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 use minimq_remoting::cannot_listen;
@@ -18,7 +20,7 @@ use crate::json_file::JsonFile;
 use crate::server::{Host, Proxy};
 use crate::timings::Timings;
 
-/// The mini-MQ proxy: serves the gRPC SDKs of RocketMQ 5.x.
+/// The mini-MQ proxy: serves the gRPC SDKs of RocketMQ 5.x, and classic clients, on one port.
 #[derive(Debug, Parser)]
 #[command(
     name = "mqproxy",
@@ -32,6 +34,10 @@ struct Arguments {
 
     #[command(flatten)]
     proxy: ProxyOptions,
+
+    /// The address at which RocketMQ's classic clients reach this proxy; the key remotingAccessAddr
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<AccessAddress>,
 
     /// The broker's properties file, with -pm local; also -bc
     #[arg(
@@ -71,6 +77,9 @@ pub fn run_with_broker(
         if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
             return as_text(start(&arguments, file, host));
         }
+        if arguments.advertise.is_some() {
+            return Err("with -pm local, write --set remotingAccessAddr=HOST:PORT in the place of --advertise".to_owned());
+        }
         words.push("--enable-proxy".into());
         of_broker = Some(broker(words));
         Ok(())
@@ -93,6 +102,9 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
         .with_values(file.values);
     if let Some(list) = &options.namesrv_addr {
         sources.set_key("namesrvAddr", list);
+    }
+    if let Some(address) = &arguments.advertise {
+        sources.set_key("remotingAccessAddr", address.as_str());
     }
     let config = ProxyConfig::load(&sources)?;
     if options.prints(&config) {

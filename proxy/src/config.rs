@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use minimq_common::clock::Clock;
-use minimq_common::config::{Config, ConfigError, Invalid, Sources};
-use minimq_common::grpc::GrpcKeys;
+use minimq_common::config::{Config, ConfigError, Invalid, Sources, Value};
+use minimq_common::grpc::{AccessAddress, GrpcKeys};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{names, tls};
@@ -22,6 +22,10 @@ minimq_common::config! {
         max_message_size: usize = 4_194_304, "maxMessageSize", important, range(1..=16_000_000);
         /// The cluster in which topics are created on first use. Default: DefaultCluster, or else the first one that allows it.
         cluster_name: Option<String> = None, "rocketMQClusterName";
+        /// The broker set to which the gateway leads RocketMQ's classic clients. Default: the only one.
+        gateway_set: Option<String> = None, "gatewayBrokerName";
+        /// The HOST:PORT that those clients dial; a host alone gets grpcServerPort. Default: the value of the set's master.
+        access_address: Option<String> = None, "remotingAccessAddr";
         /// Only false. The brokers check the signature of each client.
         acl_enable: bool = false, "aclEnable";
         /// Port for metrics; 0 takes a free one.
@@ -65,6 +69,18 @@ impl ProxyConfig {
         let finish = |keys: &mut Self| {
             keys.namesrv_addr = keys.namesrv_addr.take().or_else(names::from_environment);
             keys.listen_addr()?;
+            // A free port is not known yet, and any other one is as good for the check.
+            if let Some(address) = keys.advertised_with(u16::MAX)
+                && address.parse::<AccessAddress>().is_err()
+            {
+                return Err(Invalid::new("remotingAccessAddr", AccessAddress::EXPECTED));
+            }
+            if keys.access_address.is_some() && !keys.grpc.gateway_enable {
+                return Err(Invalid::new(
+                    "remotingAccessAddr",
+                    "nothing, because gatewayEnable is false",
+                ));
+            }
             if keys.acl_enable {
                 return Err(Invalid::new(
                     "aclEnable",
@@ -95,6 +111,16 @@ impl ProxyConfig {
             .parse::<IpAddr>();
         ip.map(|ip| SocketAddr::new(ip, self.grpc.port))
             .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
+    }
+
+    /// `remotingAccessAddr`. RocketMQ's files give only a host there, which gets this port.
+    pub(crate) fn advertised_with(&self, port: u16) -> Option<String> {
+        let address = self.access_address.as_deref()?.trim();
+        Some(if address.contains(':') {
+            address.to_owned()
+        } else {
+            format!("{address}:{port}")
+        })
     }
 
     pub(crate) fn tls(&self) -> ServerTls {

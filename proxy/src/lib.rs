@@ -11,6 +11,7 @@
 //! | `upstream` | the brokers of each topic, and the connections to them |
 //! | `sessions` | each producer and consumer, and its place on a connection |
 //! | `calls` | the handlers, which make requests to brokers in a client's name |
+//! | `gateway` | relays the classic protocol, which the same port takes |
 //! | `transport` | the port: PROXY protocol, TLS, HTTP/2, gRPC and its health service |
 //! | `server` | start and stop, metrics, and reports to the name servers |
 //! | `json_file`, `command_line` | the program `mqproxy` |
@@ -20,6 +21,7 @@
 mod calls;
 mod command_line;
 mod config;
+mod gateway;
 #[doc(hidden)]
 pub mod internal;
 mod json_file;

@@ -73,6 +73,14 @@ pub struct Timings {
     pub settings_pause: Duration,
     /// The SDK for Node.js misses settings that come before its last route. So it gets the first ones again after these pauses.
     pub settings_repeats: [Duration; 3],
+    /// While the gateway has clients, it asks a name server for the masters this often.
+    pub topology_poll: Duration,
+    /// The gateway holds requests for this long while it reaches no master. Stock producers give a send 3 s.
+    pub hold: Duration,
+    /// A classic client that is silent for this long after its last answer probably has no request on the way.
+    pub quiet: Duration,
+    /// How long a gateway that stops waits for such a moment, before it tries harder.
+    pub stop_stage: Duration,
 }
 
 impl Timings {
@@ -115,6 +123,10 @@ impl Timings {
             settings_attempt: seconds(5),
             settings_pause: millis(500),
             settings_repeats: [200, 800, 2000].map(millis),
+            topology_poll: millis(200),
+            hold: millis(2500),
+            quiet: millis(30),
+            stop_stage: millis(300),
         }
     }
 }

@@ -4,14 +4,15 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use minimq_protocol::command::{FLAG_ONEWAY, FLAG_RESPONSE};
+use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::{Command, Header, SerializeType};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -55,6 +56,15 @@ pub(crate) struct Origin {
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
     /// Where the latencies of the peer's requests are counted.
     pub(crate) latencies: Option<Arc<Latencies>>,
+    /// Whether the server admits only clients with a verified certificate.
+    pub(crate) requires_certificate: bool,
+}
+
+/// The client for which a gateway has opened a connection.
+pub(crate) struct GatewayClient {
+    pub(crate) address: SocketAddr,
+    /// Whether the service trusts that gateway.
+    pub(crate) is_believed: bool,
 }
 
 /// One connection, on the server or client side. Cloning is cheap. A handle does not keep the socket open.
@@ -66,6 +76,7 @@ pub struct Connection {
 /// What a connection's task and the holders of its handle share.
 pub(crate) struct Shared {
     origin: Origin,
+    pub(crate) gateway_client: OnceLock<GatewayClient>,
     /// Frames queued by other tasks. Lock it before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
     /// Bytes that the connection's task still has to write.
@@ -98,6 +109,7 @@ impl Connection {
         Self {
             shared: Arc::new(Shared {
                 origin,
+                gateway_client: OnceLock::new(),
                 outbox: Mutex::default(),
                 unwritten: AtomicUsize::new(0),
                 waker: AtomicWaker::new(),
@@ -128,9 +140,28 @@ impl Connection {
         self.shared.origin.latencies.as_ref()
     }
 
-    /// Address of the other side.
+    /// Address of the other side, or of the client behind it if it is a trusted gateway. Access control needs [`Connection::source`].
     pub fn peer(&self) -> SocketAddr {
-        self.shared.origin.peer
+        match self.shared.gateway_client.get() {
+            Some(client) if client.is_believed => client.address,
+            _ => self.shared.origin.peer,
+        }
+    }
+
+    /// Where its requests come from.
+    pub fn source(&self) -> Source {
+        Source {
+            peer: self.shared.origin.peer.ip(),
+            gateway_client: self
+                .shared
+                .gateway_client
+                .get()
+                .map(|client| client.address.ip()),
+        }
+    }
+
+    pub(crate) fn requires_certificate(&self) -> bool {
+        self.shared.origin.requires_certificate
     }
 
     /// Address of this side.

@@ -7,9 +7,14 @@ use crate::registry::Registry;
 use crate::{Client, ClientConfig, Limits, ServerRequests, TlsError};
 
 pub use crate::catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
+pub use crate::client::{address_of, set_opener};
+pub use crate::frame_stream::{FrameBudget, FrameQueue, FrameStream};
 pub use crate::in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
+pub use crate::introduction::verifies_clients;
 pub use crate::listener::Listener;
+pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
+pub use crate::opener::{Attempt, NewConnection, Opened, Opener};
 
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.

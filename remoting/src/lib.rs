@@ -51,16 +51,20 @@ mod credentials;
 #[doc(hidden)]
 pub mod error;
 mod frame_buffer;
+mod frame_stream;
 #[doc(hidden)]
 pub mod grpc_client;
 mod in_memory;
 #[doc(hidden)]
 pub mod internal;
+mod introduction;
 mod latencies;
 #[doc(hidden)]
 pub mod limits;
 mod listener;
+mod local_servers;
 mod loopback_alias;
+mod opener;
 mod reader;
 mod registry;
 #[doc(hidden)]

@@ -72,6 +72,7 @@ impl Registry {
             silence: None,
             signer: None,
             latencies: None,
+            requires_certificate: false,
         }
     }
 

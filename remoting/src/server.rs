@@ -19,6 +19,7 @@ use crate::connection::{Connection, Origin};
 use crate::error::CloseReason;
 use crate::grpc_client;
 use crate::in_memory::{self, AcceptPipe, PipeListener};
+use crate::introduction::verifies_clients;
 use crate::latencies::Latencies;
 use crate::limits::Limits;
 use crate::listener::Listener;
@@ -26,7 +27,7 @@ use crate::registry::{Membership, Registry};
 use crate::service::Service;
 use crate::stream::{SocketOrPipe, Stream};
 use crate::task::Task;
-use crate::tls::{Acceptor, ServerTls};
+use crate::tls::{Acceptor, ServerTls, TlsMode};
 
 /// Connections that the kernel keeps until they are accepted.
 const BACKLOG: i32 = 1024;
@@ -286,6 +287,8 @@ impl<S: Service> Inner<S> {
         let connection = Connection::new(Origin {
             listener,
             latencies: self.latencies.get().cloned(),
+            requires_certificate: self.tls.mode == TlsMode::Enforcing
+                && verifies_clients(&self.tls),
             ..self.registry.origin(peer, local)
         });
         let Some(membership) = self.registry.add(&connection) else {

@@ -1,6 +1,7 @@
 //! The interfaces between connections and a role: [`Service`] on the server side, [`ServerRequests`] on the client
 //! side.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +19,11 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called when a connection is ready.
     fn open(&self, connection: &Connection) -> Self::Session;
+
+    /// Whether [`Connection::peer`] may show the client that a gateway at this address introduces.
+    fn trusts_gateway(&self, _gateway: IpAddr) -> bool {
+        false
+    }
 
     /// Called before the complete frames of one read are handled.
     fn begin_of_read(&self, _session: &mut Self::Session) {}

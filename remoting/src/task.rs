@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_protocol::code::response;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, SerializeType, frame};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Sleep, timeout};
@@ -24,6 +24,7 @@ use crate::buffer_pool;
 use crate::connection::Connection;
 use crate::error::{CallError, CloseReason};
 use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
+use crate::introduction;
 use crate::latencies::Tally;
 use crate::reader::{NoRoom, Reader};
 use crate::service::Service;
@@ -210,6 +211,10 @@ impl<S: Service> Task<S> {
             let mut answers = Answers::new(&mut io.writing, connection, &mut io.tally);
             if is_busy {
                 busy(&command, limits.in_flight, &mut answers);
+            } else if command.code == request::INTRODUCE_CLIENT
+                && frames + connection.shared.frames.load(Ordering::Relaxed) == 1
+            {
+                introduction::accept(&**service, &command, &mut answers);
             } else {
                 service.request(session, command, &mut answers);
             }

@@ -68,6 +68,13 @@ impl<'s> Certificate<'s> {
         ];
         let mut names = Vec::from(names.map(str::to_owned));
         names.extend(self.settings.options.cert_names.iter().cloned());
+        names.extend(
+            self.settings
+                .options
+                .advertise
+                .iter()
+                .map(|address| address.host().to_owned()),
+        );
         names.sort();
         names.dedup();
         let mut params = CertificateParams::new(names)?;

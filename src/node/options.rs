@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use minimq_broker::BrokerConfig;
 use minimq_common::config::find_key;
+use minimq_common::grpc::AccessAddress;
+use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;
 use super::peers::{HIGHEST_PORT, PeerList};
@@ -75,6 +77,10 @@ pub(super) struct Options {
     /// With 0, the node runs no filters.
     #[arg(long, value_name = "N", default_value_t = filter_servers::USUAL, value_parser = clap::value_parser!(u8).range(0..=1))]
     pub(super) filter_servers: u8,
+    /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port. Give all nodes of a set
+    /// the same one. Its host becomes a name in the certificate.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "no_proxy")]
+    pub(super) advertise: Option<AccessAddress>,
     /// A further name for this node's certificate, by which SDKs reach its proxy: that of a balancer, for instance. The option can be repeated.
     #[arg(long = "cert-name", value_name = "NAME", requires = "key")]
     pub(super) cert_names: Vec<String>,
@@ -129,9 +135,16 @@ impl Options {
         Ok(())
     }
 
-    /// The keys of `--set`, with their values.
+    /// The keys of `--set` and `--advertise`, with their values.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.set.iter().filter_map(|pair| key_and_value(pair).ok())
+        let advertised = self
+            .advertise
+            .as_ref()
+            .map(|address| (ACCESS_ADDRESS, address.as_str()));
+        self.set
+            .iter()
+            .filter_map(|pair| key_and_value(pair).ok())
+            .chain(advertised)
     }
 
     /// The last value that `--set` gives this key.

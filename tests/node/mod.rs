@@ -1,10 +1,12 @@
 //! `minimq node`, with each machine on loopback ports of its own. `packaging/install/nodes.py` runs docs/operate/deploy.md on separate hosts.
 
+mod advertised;
 mod full_disk;
 mod growing;
 mod keys;
 mod mistakes;
 mod names;
+mod one_address;
 mod order_service;
 mod private_folders;
 mod released;

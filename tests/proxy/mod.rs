@@ -8,6 +8,7 @@ mod changes;
 mod deadlines;
 mod dedup;
 mod failures;
+pub(crate) mod gateway;
 mod inner;
 mod layers;
 mod limits;

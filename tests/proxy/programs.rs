@@ -54,7 +54,7 @@ async fn mqproxy_serves_tells_its_health_and_stops_with_open_calls() {
     assert_eq!(cluster.proxy(), None);
     let (keys, metrics) = monitored(Keys::proxy());
     let mut command = keys.command(MQPROXY);
-    command.args(["-n", cluster.name_server()]);
+    command.args(["-n", cluster.name_server(), "--set", "gatewayEnable=false"]);
     let mut proxy = Program::start(command);
     let sdk = Sdk::connect(&proxy.address, "one").await;
     sdk.send(message("T", "x")).await;

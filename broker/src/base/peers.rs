@@ -222,6 +222,8 @@ pub(crate) struct ReportAnswer {
 /// The optional fields of a registration.
 #[derive(Clone, Copy)]
 pub(crate) struct RegistrationExtras<'a> {
+    pub(crate) fingerprint: &'a str,
     pub(crate) master_epoch: Option<i64>,
     pub(crate) master_address: Option<&'a str>,
+    pub(crate) access_address: Option<&'a str>,
 }

@@ -7,7 +7,8 @@ use super::BrokerConfig;
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
 /// They can change at run time, but a machine or a set that comes later must not inherit them.
-const LOCAL_KEYS: [&str; 5] = [
+const LOCAL_KEYS: [&str; 6] = [
+    "remotingAccessAddr",
     "brokerIP1",
     "listenPort",
     "brokerPermission",

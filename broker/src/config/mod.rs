@@ -272,6 +272,7 @@ impl BrokerConfig {
         self.bind_ip()?;
         minimq_common::tls::check(self)
             .map_err(|Invalid { key, expected }| format!("{key} is wrong: expected {expected}"))?;
+        self.check_access_address()?;
         self.check_replica_keys()?;
         self.check_user_keys()?;
         self.check_archive_keys()?;

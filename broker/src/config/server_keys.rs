@@ -1,5 +1,9 @@
 //! Keys of the sockets (`NettyServerConfig` of RocketMQ 4.9.8).
 
+use minimq_common::grpc::AccessAddress;
+
+use super::BrokerConfig;
+
 minimq_common::config! {
     /// The sockets' keys.
     pub struct ServerKeys {
@@ -7,6 +11,9 @@ minimq_common::config! {
         /// to run several brokers on one machine. A change at run time is advertised in routes, but the broker listens on the old port
         /// until it restarts.
         listen_port: u16 = 10911, "listenPort", mutable;
+        /// The `HOST:PORT` at which RocketMQ's classic clients reach the proxies of this set, such as a balancer or a mapped port. Routes
+        /// from the proxy's port name the master's value. Each set needs its own.
+        access_address: Option<AccessAddress> = None, "remotingAccessAddr", mutable;
         /// Threads that read and write frames.
         server_worker_threads: i64 = 8, "serverWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for requests without their own pool.
@@ -57,5 +64,14 @@ minimq_common::config! {
         client_close_socket_if_timeout: bool = true, "clientCloseSocketIfTimeout", ignored("the transport has its own limits");
         /// Has the same effect as `tls.enable`.
         use_tls: bool = false, "useTLS";
+    }
+}
+
+impl BrokerConfig {
+    pub(crate) fn check_access_address(&self) -> Result<(), String> {
+        if self.server.access_address.is_some() && !self.grpc.gateway_enable {
+            return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of them".to_owned());
+        }
+        Ok(())
     }
 }

@@ -224,7 +224,7 @@ impl BrokerConfig {
         }))
     }
 
-    fn trusted_proxies(&self) -> Result<Vec<Network>, String> {
+    pub(crate) fn trusted_proxies(&self) -> Result<Vec<Network>, String> {
         let this_machine = || format!("127.0.0.1,::1,{}", own_ip());
         let list = self
             .users

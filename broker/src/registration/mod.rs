@@ -104,7 +104,7 @@ impl Registrar {
         }
     }
 
-    /// An address that does not answer here will not answer clients either.
+    /// Only warns, because the address may work from outside alone.
     async fn check_advertised_address(&self) {
         let address = &self.identity.address;
         let dialled = tokio::time::timeout(
@@ -119,7 +119,7 @@ impl Registrar {
         };
         tracing::warn!(
             %address, why,
-            "the address told to clients does not answer: set brokerIP1 to an address that clients reach"
+            "the address told to clients does not answer from here: unless it works for clients, set brokerIP1 to one that does"
         );
     }
 
@@ -407,8 +407,14 @@ impl Registrar {
             (self.role.is_elected() && header.broker_id == 0).then(|| self.role.epoch());
         let keys = self.config.get();
         let extras = RegistrationExtras {
+            fingerprint: &identity.fingerprint,
             master_epoch,
             master_address: keys.store.master_address.as_deref(),
+            access_address: keys
+                .server
+                .access_address
+                .as_ref()
+                .map(|address| address.as_str()),
         };
         self.peers
             .register(self.target(server), &header, extras, body.bytes)

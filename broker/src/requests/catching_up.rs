@@ -1,11 +1,11 @@
 //! What a broker answers while it has not caught up with the catalog, or has to join it.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::internal::request_traits::Trait;
 use minimq_remoting::{Answers, CloseReason};
 
@@ -28,7 +28,7 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 }
 
 /// Whether a request that has waited is served.
-pub(super) fn admits(broker: &Broker, peer: IpAddr, command: &Command) -> bool {
+pub(super) fn admits(broker: &Broker, source: Source, command: &Command) -> bool {
     match broker.log.catch_up.state().phase {
         Phase::Current | Phase::Stale => true,
         // A set may need another master before it can catch up. The wait has given it time to get the catalog's users.
@@ -36,7 +36,7 @@ pub(super) fn admits(broker: &Broker, peer: IpAddr, command: &Command) -> bool {
         Phase::AdminsOnly => {
             // Without access control everybody is an admin.
             !Trait::Traffic.applies_to(command.code)
-                && access::check(broker, peer, command).is_ok_and(|rights| rights.is_admin())
+                && access::check(broker, source, command).is_ok_and(|rights| rights.is_admin())
         }
     }
 }

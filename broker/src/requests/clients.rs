@@ -74,8 +74,12 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
     }
     let mut consumer_id_list =
         Vec::from_iter(members.iter().map(|member| member.client_id.to_string()));
-    if broker.config.get().store.master_address.is_some() {
-        // A client may be connected both directly and through the balancer. Its second share of the queues would have no reader.
+    let has_gateway = members
+        .iter()
+        .any(|member| member.connection.source().gateway_client.is_some());
+    if has_gateway || broker.config.get().store.master_address.is_some() {
+        // A client may be connected both directly and through the balancer, or still through a gateway that has vanished.
+        // Its second share of the queues would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }

@@ -1,14 +1,16 @@
 //! From a request code to its handler.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
+use minimq_protocol::internal::request_traits::{Trait, whole_code};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::{Peer, Refusal};
@@ -46,7 +48,7 @@ impl BrokerService {
         }
         for command in held {
             answers.answers_to(command.code);
-            if catching_up::admits(&self.broker, session.peer, &command) {
+            if catching_up::admits(&self.broker, session.source(), &command) {
                 self.request(session, command, answers);
             } else {
                 catching_up::refuse(&self.broker, &command, answers);
@@ -81,6 +83,11 @@ impl Service for BrokerService {
         Session::new(self.broker.store.clone(), connection)
     }
 
+    fn trusts_gateway(&self, gateway: IpAddr) -> bool {
+        let trusted = self.broker.config.get().trusted_proxies();
+        trusted.is_ok_and(|networks| networks.iter().any(|network| network.contains(gateway)))
+    }
+
     fn begin_of_read(&self, session: &mut Session) {
         session.timer.begin();
         if !self.broker.log.catch_up.serves() {
@@ -93,15 +100,19 @@ impl Service for BrokerService {
             return false;
         }
         let send = match &self.broker.access {
-            Some(control) => access::allowed_send(control, session.peer, frame),
+            Some(control) => access::allowed_send_from(control, session.source(), frame),
             None => UsualSend::read(frame),
         };
         send.map(|send| session.sends.push_usual(send)).is_some()
     }
 
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
-        if command.serialize == minimq_protocol::SerializeType::Rocketmq {
-            command.code = whole_code(command.code);
+        command.code = whole_code(&command);
+        // A client of another cluster has no account here.
+        if command.code == request::GET_BROKER_FINGERPRINT {
+            let answer = Command::response_to(&command, response::SUCCESS)
+                .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
+            return answers.answer(command.id(), answer);
         }
         if let Some(held) = &mut session.held
             && !catching_up::is_exempt(&self.broker, &command)
@@ -118,7 +129,7 @@ impl Service for BrokerService {
                 command,
             });
         }
-        let rights = match access::check(&self.broker, session.peer, &command) {
+        let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
@@ -172,19 +183,6 @@ impl Service for BrokerService {
             self.broker.notices.add(&group);
         }
     }
-}
-
-/// A binary header has 16 bits for the code, and the Java client cuts longer codes to that length.
-fn whole_code(code: i32) -> i32 {
-    let long = [
-        request::POP_MESSAGE,
-        request::ACK_MESSAGE,
-        request::CHANGE_MESSAGE_INVISIBLETIME,
-        request::BATCH_ACK_MESSAGE,
-    ];
-    long.into_iter()
-        .find(|long| i32::from(*long as i16) == code)
-        .unwrap_or(code)
 }
 
 /// One arm a code, by families in the order of the codes' table.

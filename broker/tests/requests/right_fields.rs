@@ -249,6 +249,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(GET_SYSTEM_TOPIC_LIST_FROM_BROKER), 0),
         (Command::request(GET_BROKER_HA_STATUS), 0),
         (Command::request(GET_CATALOG_STANDING), 0),
+        (Command::request(GET_BROKER_FINGERPRINT), 0),
         // It has no name server.
         (Command::request(GET_SET_SETTINGS), 1),
         (Command::request(JOIN_CATALOG), 1),
@@ -429,7 +430,8 @@ async fn the_table_names_every_code_that_is_served() {
             31_012, // clients and the filter server
             13, 22, 23, 27, 54, 209, 210, 211, 212, 213, 214, // nobody
             304, 311, 312, 313, 318, 319, 322, 327, 1005, 1006, 1011, 31_020, 31_023, 31_060,
-            31_061, // the name server
+            31_061, 31_064, // the name server
+            31_062, 31_063, // only as the first frame of a connection
         ]
         .contains(code)
             || (100..=106).contains(code)

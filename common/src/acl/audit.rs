@@ -8,6 +8,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::gateway::Source;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -72,7 +73,7 @@ pub(super) struct Refusals(Mutex<Option<Period>>);
 impl Refusals {
     pub(super) fn of_request(&self, user: &str, origin: Origin, reason: &str) {
         let peer = origin.peer.to_canonical();
-        let from = match origin.sdk_client {
+        let from = match origin.proxied_client() {
             Some(client) => format!("{client} via {peer}"),
             None => peer.to_string(),
         };
@@ -177,12 +178,13 @@ impl Drop for AuditedChange {
 impl AccessControl {
     /// Begins the audit line of an administrative request that has passed its check.
     #[must_use]
-    pub fn audit_change(&self, request: &Command, peer: IpAddr) -> AuditedChange {
-        let sender = self.sender_of(request, peer);
+    pub fn audit_change(&self, request: &Command, source: impl Into<Source>) -> AuditedChange {
+        let source: Source = source.into();
+        let sender = self.sender_of(request, source);
         let mut change = AuditedChange {
             user: sender.name().to_owned(),
             is_signed: sender.proved.is_some(),
-            from: peer.to_canonical().to_string(),
+            from: source.to_string(),
             request: request_name(request.code),
             what: Vec::new(),
             result: "unknown: the request was given up".to_owned(),

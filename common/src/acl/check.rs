@@ -8,6 +8,7 @@ use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, Proof, SIGNATURE};
 use minimq_protocol::code::response;
 use minimq_protocol::header::SdkCaller;
+use minimq_protocol::internal::gateway::Source;
 
 use super::entry::{Decision, Entry, Kind, Pattern};
 use super::level::Level;
@@ -29,16 +30,24 @@ pub(super) struct Origin {
     /// The other end of the connection.
     pub(super) peer: IpAddr,
     /// The client for which the peer says that it asks, as a proxy.
-    pub(super) sdk_client: Option<IpAddr>,
+    sdk_client: Option<IpAddr>,
+    /// The same, as a gateway.
+    gateway_client: Option<IpAddr>,
 }
 
 impl Origin {
-    pub(super) fn direct(code: i32, peer: IpAddr) -> Self {
+    fn new(code: i32, source: Source) -> Self {
         Self {
             code,
-            peer,
+            peer: source.peer,
             sdk_client: None,
+            gateway_client: source.gateway_client,
         }
+    }
+
+    /// The client behind the peer. White lists do not count for it, because its connection is the proxy's.
+    pub(super) fn proxied_client(self) -> Option<IpAddr> {
+        self.sdk_client.or(self.gateway_client)
     }
 
     fn of_sdk(code: i32, caller: &SdkCaller<'_>, peer: IpAddr) -> Self {
@@ -50,6 +59,7 @@ impl Origin {
             code,
             peer,
             sdk_client: Some(client),
+            gateway_client: None,
         }
     }
 }
@@ -185,6 +195,16 @@ where
     F: Fn() -> I,
     I: IntoIterator<Item = (&'f str, &'f str)>,
 {
+    fn origin(&self, gateway_client: Option<IpAddr>) -> Origin {
+        Origin::new(
+            self.code,
+            Source {
+                peer: self.peer,
+                gateway_client,
+            },
+        )
+    }
+
     /// The account that it names, and a test of its signature.
     fn credentials(&self) -> (&'f str, impl Fn(&Account) -> bool) {
         let mut access_key = "";
@@ -236,9 +256,24 @@ impl AccessControl {
         F: Fn() -> I,
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
+        self.authorize_via(request, None, rights)
+    }
+
+    /// As [`AccessControl::authorize`], for a peer that may have introduced a client as its gateway.
+    #[doc(hidden)]
+    pub fn authorize_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        rights: impl IntoIterator<Item = Right<'n>>,
+    ) -> Result<(), Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
         let rules = self.rules.load();
         let (name, is_signed) = request.credentials();
-        let origin = Origin::direct(request.code, request.peer);
+        let origin = request.origin(gateway_client);
         let passed = self.evaluate(&rules, origin, name, is_signed, rights);
         passed
             .map(drop)
@@ -254,8 +289,22 @@ impl AccessControl {
         F: Fn() -> I,
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
+        self.identify_via(request, None)
+    }
+
+    /// As [`AccessControl::identify`], for a peer that may have introduced a client as its gateway.
+    #[doc(hidden)]
+    pub fn identify_via<'f, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+    ) -> Result<Caller, Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
         let (name, is_signed) = request.credentials();
-        let caller = self.caller(Origin::direct(request.code, request.peer), name, is_signed);
+        let caller = self.caller(request.origin(gateway_client), name, is_signed);
         self.require(&caller, []).map(|()| caller)
     }
 
@@ -279,15 +328,16 @@ impl AccessControl {
     /// The sender of a request, whether it may pass or not.
     #[doc(hidden)]
     #[must_use]
-    pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
+    pub fn sender_of(&self, command: &Command, source: impl Into<Source>) -> Caller {
+        let source = source.into();
         let request = Request {
             code: command.code,
             fields: || command.ext.iter(),
             body: &command.body,
-            peer,
+            peer: source.peer,
         };
         let (name, is_signed) = request.credentials();
-        self.caller(Origin::direct(command.code, peer), name, is_signed)
+        self.caller(Origin::new(command.code, source), name, is_signed)
     }
 
     fn caller(
@@ -387,8 +437,23 @@ impl AccessControl {
         F: Fn() -> I,
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
+        self.check_via(request, None, needs)
+    }
+
+    /// As [`AccessControl::check`], for a peer that may have introduced a client as its gateway.
+    #[doc(hidden)]
+    pub fn check_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        needs: impl IntoIterator<Item = Need<'n>>,
+    ) -> Result<Pass, AclError>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
         let (name, is_signed) = request.credentials();
-        let origin = Origin::direct(request.code, request.peer);
+        let origin = request.origin(gateway_client);
         let admin = self
             .admin_codes
             .binary_search(&request.code)
@@ -442,11 +507,12 @@ impl AccessControl {
         rights: impl IntoIterator<Item = Right<'n>>,
     ) -> Result<Pass, Failure<'a>> {
         let is_of_sdk = origin.sdk_client.is_some();
-        if !is_of_sdk && rules.white_list.matches(origin.peer) {
+        let is_direct = origin.proxied_client().is_none();
+        if is_direct && rules.white_list.matches(origin.peer) {
             return Ok(Pass::GlobalWhiteList);
         }
         let account = match rules.accounts.get(name) {
-            Some(account) if !is_of_sdk && account.white_list.matches(origin.peer) => {
+            Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
             }
             Some(account) if account.is_enabled => Ok(&**account),
@@ -541,7 +607,7 @@ impl AccessControl {
     /// The addresses that the client may have. Any client can pose as a proxy, and name an address that is not its own.
     fn addresses_of(&self, origin: Origin) -> [IpAddr; 2] {
         let mut trusted = self.user_settings.trusted_proxies.iter();
-        match origin.sdk_client {
+        match origin.proxied_client() {
             Some(client) if trusted.any(|network| network.contains(origin.peer)) => [client; 2],
             Some(client) => [client, origin.peer],
             None => [origin.peer; 2],

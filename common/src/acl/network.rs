@@ -38,7 +38,9 @@ impl Network {
         })
     }
 
-    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+    /// Whether this address is in the block.
+    #[must_use]
+    pub fn contains(&self, address: IpAddr) -> bool {
         let (own, width) = bits_of(self.address);
         let (other, other_width) = bits_of(address.to_canonical());
         let host_bits = width - self.prefix_len.unwrap_or(width);

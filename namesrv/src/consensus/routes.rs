@@ -24,6 +24,11 @@ impl Consensus {
         })
     }
 
+    /// Whether other name servers may know a newer master.
+    pub(crate) fn doubts_any_set(&self) -> bool {
+        !self.in_doubt.load().is_empty()
+    }
+
     /// Whether other name servers may know a better route of this topic.
     pub(crate) fn doubts(&self, view: &View, topic: &str) -> bool {
         if self.lacks_orders.load(Ordering::Relaxed) {

@@ -32,6 +32,7 @@ const OPEN: &[i32] = &[
     request::CONTROLLER_GET_METADATA_INFO,
     request::CONTROLLER_GET_SYNC_STATE_DATA,
     request::GET_PROXIES,
+    request::GET_TOPOLOGY,
     request::REPORT_PROXY,
     kv::GET_KV_CONFIG_BY_VALUE,
 ];
@@ -115,14 +116,17 @@ impl State {
             // A user that the broker has just created or deleted counts at once.
             access.poll();
         }
+        let source = connection.source();
         let checked = Request {
             code: request.code,
             fields: || request.ext.iter(),
             body: &request.body,
-            peer: connection.peer().ip(),
+            peer: source.peer,
         };
         let needs: [Need<'_>; 0] = [];
-        access.check(&checked, needs).map(drop)
+        access
+            .check_via(&checked, source.gateway_client, needs)
+            .map(drop)
     }
 
     /// The servers of one program share an account, and need each other before a broker has written its users.
@@ -189,7 +193,7 @@ impl State {
         if is_routine || !is_change {
             return None;
         }
-        let mut change = access.audit_change(request, connection.peer().ip());
+        let mut change = access.audit_change(request, connection.source());
         if request.code == request::UPDATE_NAMESRV_CONFIG {
             change.add_settings::<NamesrvConfig>(&request.body);
         }

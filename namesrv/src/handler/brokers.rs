@@ -11,6 +11,7 @@ use minimq_protocol::header::{
     WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
 use minimq_protocol::internal::MASTER_ADDRESS_FIELD;
+use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, SetTopology, Topology};
 use minimq_remoting::Connection;
 
 use super::{Answered, Patience, Refusal, State, done, log, log_after};
@@ -78,15 +79,21 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
+        self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
         if header.broker_id == 0 {
-            let mut addresses = self.master_addresses.write();
-            match request.ext.get(MASTER_ADDRESS_FIELD) {
-                Some(address) => {
-                    addresses.insert(header.broker_name.to_owned(), address.to_owned())
-                }
-                None => addresses.remove(header.broker_name),
-            };
+            for (addresses, field) in [
+                (&self.master_addresses, MASTER_ADDRESS_FIELD),
+                (&self.access_addresses, ACCESS_ADDRESS),
+            ] {
+                let mut addresses = addresses.write();
+                match request.ext.get(field) {
+                    Some(address) => {
+                        addresses.insert(header.broker_name.to_owned(), address.to_owned())
+                    }
+                    None => addresses.remove(header.broker_name),
+                };
+            }
         }
         log(&registered.changes);
         self.registered.insert(connection.id(), connection.clone());
@@ -167,7 +174,44 @@ impl State {
         } else {
             self.view.cluster_info()
         };
-        done(request).with_body(info.to_json(flavour))
+        self.add_fingerprints(request, done(request).with_body(info.to_json(flavour)))
+    }
+
+    pub(super) fn topology(&self) -> Topology {
+        let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
+        let mut topology = Topology {
+            is_in_doubt: self.warms_up()
+                || self
+                    .consensus
+                    .as_ref()
+                    .is_some_and(|consensus| consensus.doubts_any_set()),
+            ..Topology::default()
+        };
+        for (name, data) in sets {
+            let members = self
+                .view
+                .directory()
+                .brokers
+                .get(name.as_str())
+                .map(|set| set.members())
+                .unwrap_or_default();
+            let set = SetTopology {
+                advertised: self.access_addresses.read().get(&name).cloned(),
+                cluster: data.cluster,
+                filter_servers: members
+                    .filter_servers
+                    .iter()
+                    .map(|(broker, servers)| (broker.to_string(), servers.to_vec()))
+                    .collect(),
+                members: members
+                    .addrs
+                    .iter()
+                    .map(|(id, address)| (*id, address.to_string()))
+                    .collect(),
+            };
+            topology.sets.insert(name, set);
+        }
+        topology
     }
 
     pub(super) fn wipe_write_permission(&self, request: &Command, patience: Patience) -> Answered {

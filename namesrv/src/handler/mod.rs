@@ -8,6 +8,7 @@
 mod access;
 mod brokers;
 mod configuration;
+mod fingerprints;
 mod kv;
 mod order;
 mod topics;
@@ -21,6 +22,7 @@ use dashmap::DashMap;
 use minimq_common::acl::AccessControl;
 use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
 use minimq_protocol::internal::health::ProblemList;
 use minimq_protocol::{Command, HeaderError, NoHeader};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
@@ -60,6 +62,10 @@ pub(crate) struct State {
     pub(crate) kv: KvConfig,
     /// The `masterAddress` of each set that has one.
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
+    /// The `remotingAccessAddr` of each set that has one.
+    pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
+    /// By the address of each broker that has one.
+    pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
     pub(crate) changing_order: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
@@ -254,7 +260,10 @@ impl State {
 
     fn handle(&self, request: &Command, connection: &Connection, patience: Patience) -> Answered {
         match request.code {
-            request::GET_ROUTEINFO_BY_TOPIC => Ok(done(request).with_body(self.route(request)?)),
+            request::GET_ROUTEINFO_BY_TOPIC => {
+                let answer = done(request).with_body(self.route(request)?);
+                Ok(self.add_fingerprints(request, answer))
+            }
             request::REGISTER_BROKER => self.register(request, connection, patience),
             request::UNREGISTER_BROKER => self.unregister(request, connection, patience),
             request::QUERY_DATA_VERSION => self.query_data_version(request, patience),
@@ -291,6 +300,7 @@ impl State {
                     .map_err(Refusal::error)?;
                 Ok(done(request))
             }
+            request::GET_TOPOLOGY => Ok(done(request).with_body(self.topology().to_wire())),
             request::GET_PROXIES => {
                 let list = self.proxies.lock().list(self.now_ms());
                 Ok(done(request).with_body(list.to_wire()))
@@ -359,7 +369,9 @@ impl Service for Handler {
             return;
         }
         let to = request.id();
-        if request.code == request::GET_ROUTEINFO_BY_TOPIC {
+        if request.code == request::GET_ROUTEINFO_BY_TOPIC
+            && !request.ext.contains(FINGERPRINTS_FIELD)
+        {
             // Most requests take this path: it builds no command and shares the body.
             return match state.route(&request) {
                 Ok(body) => {

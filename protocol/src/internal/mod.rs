@@ -4,6 +4,8 @@ pub mod attributes;
 pub mod catalog;
 pub mod dedup;
 pub mod epoch;
+pub mod fingerprint;
+pub mod gateway;
 pub mod health;
 pub mod limits;
 pub mod remains;
@@ -17,6 +19,9 @@ pub const PROBE_FIELD: &str = "probe";
 
 /// Marks a `READ_LOG` by which a backup says that the record at this offset is damaged. The broker then checks it.
 pub const DAMAGED_FIELD: &str = "damaged";
+
+/// Marks a `READ_LOG` by which a backup says that its run has succeeded. The broker's metrics then show the time.
+pub const BACKED_UP_FIELD: &str = "backedUp";
 
 /// In a receive that lets a new group begin at the end: where the queues ended when the consumer started. The offsets are in the
 /// order of the queue ids, with commas between them.

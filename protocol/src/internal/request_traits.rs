@@ -1,6 +1,7 @@
-//! How brokers and tools treat a request. Each code names its traits where it is declared, in [`crate::code::request`].
+//! How brokers, gateways and tools treat a request. Each code names its traits where it is declared, in [`crate::code::request`].
 
 use crate::code::{request, traits_of};
+use crate::{Command, SerializeType};
 
 /// Something that is true of some requests.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +24,17 @@ pub enum Trait {
     Forwarded,
     /// A send that overtook it could count as the repeat of a message that then disappears.
     RemovesMessages,
+    /// Only servers send it, so it never passes a gateway.
+    ServersOnly,
+    /// A gateway passes it to a name server, or to all of them if it [changes](Self::Changes) something. A request without such a trait
+    /// goes to the master.
+    ToNameServer,
+    /// A gateway passes it to the master's filter server.
+    ToFilterServer,
+    /// It is meant for one particular server, so a gateway passes it only on a connection that has selected one.
+    ToSelectedServer,
+    /// The server may hold it for long, so a gateway that leaves the server does not wait for the answer.
+    LongPoll,
 }
 
 // A `const fn` can use no iterator.
@@ -62,4 +74,18 @@ impl Trait {
         }
         count
     }
+}
+
+/// The code of a request. A binary header has 16 bits for it, and the Java client cuts longer codes to that length.
+pub fn whole_code(request: &Command) -> i32 {
+    let long = [
+        request::POP_MESSAGE,
+        request::ACK_MESSAGE,
+        request::CHANGE_MESSAGE_INVISIBLETIME,
+        request::BATCH_ACK_MESSAGE,
+    ];
+    let is_binary = request.serialize == SerializeType::Rocketmq;
+    long.into_iter()
+        .find(|long| is_binary && i32::from(*long as i16) == request.code)
+        .unwrap_or(request.code)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Monitored, Series, Trouble, security_warnings};
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
@@ -27,7 +28,7 @@ impl Monitored for Port {
         for (name, help, value) in [
             (
                 "minimq_proxy_connections",
-                "Open connections of SDKs",
+                "Open connections of SDKs and classic clients",
                 self.connection_count(),
             ),
             (
@@ -60,8 +61,32 @@ impl Monitored for Port {
                 "Clients that set a namespace while grpcEnableNamespaces is off",
                 self.context.sessions.with_ignored_namespace(),
             ),
+            (
+                "minimq_proxy_gateway_connections",
+                "Open connections of classic clients",
+                self.gateway.stats.connections.get(),
+            ),
+            (
+                "minimq_proxy_gateway_buffered_bytes",
+                "Size of the frames that wait in the gateway",
+                self.gateway.budget.used(),
+            ),
         ] {
             series.one(name, help, value as i64)?;
+        }
+        for (name, help, count) in [
+            (
+                "minimq_proxy_gateway_requests",
+                "Requests of classic clients",
+                &self.gateway.stats.requests,
+            ),
+            (
+                "minimq_proxy_gateway_refusals",
+                "Requests of classic clients that the gateway itself has refused or given up",
+                &self.gateway.stats.refusals,
+            ),
+        ] {
+            series.one(name, help, count.load(Ordering::Relaxed))?;
         }
         let counts = self.counts.snapshot();
         let mut family =

@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::calls::context::Context;
 use crate::config::ProxyConfig;
+use crate::gateway::shared::Gateway;
 use crate::timings::Timings;
 use crate::transport::accept::start_accepting;
 use crate::transport::port::Port;
@@ -81,10 +82,19 @@ impl Proxy {
         )?;
         let connector = Arc::new(Connector::new(&keys, host.local_brokers.clone()));
         let prober = connector.client(Arc::new(NoServerRequests))?;
+        let local_brokers = connector.local_brokers.clone();
         let context = Context::new(config, timings, Arc::new(routes), connector);
-        let port = Arc::new(Port::new(context.clone())?);
         let listener = Listener::from(listen(keys.listen_addr()?)?);
         let address = listener.local_addr()?;
+        let gateway = Gateway::new(
+            &keys,
+            address.port(),
+            keys.name_servers()?,
+            local_brokers,
+            timings,
+            context.stopping.clone(),
+        )?;
+        let port = Arc::new(Port::new(context.clone(), gateway)?);
         let node = Node {
             cluster: None,
             kind: "proxy",
@@ -111,6 +121,9 @@ impl Proxy {
         ));
         let stopping = &context.stopping;
         start_accepting(port.clone(), listener, tasks.clone());
+        if keys.grpc.gateway_enable {
+            tasks.spawn(port.gateway.clone().follow_topology());
+        }
         tasks.spawn(
             stopping
                 .clone()

@@ -82,6 +82,7 @@ fn report(port: &Port, address: SocketAddr) -> ProxyReport {
     } else {
         port.own_trouble()
             .or_else(|| port.reachability.partial_outage())
+            .or_else(|| port.gateway.problem())
     };
     report
 }

@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::transport::port::Port;
 use crate::transport::threads::ConnectionThreads;
-use crate::transport::{http2, proxy_protocol};
+use crate::transport::{protocols, proxy_protocol};
 
 /// Accepts connections until the proxy stops. `tasks` tracks them, and the listener.
 pub(crate) fn start_accepting(port: Arc<Port>, listener: Listener, tasks: TaskTracker) {
@@ -82,7 +82,7 @@ async fn serve(
         port.context.timings.handshake,
     );
     match port.context.stopping.run_until_cancelled(client).await {
-        Some(Ok(Some(client))) => http2::serve(port, stream, client, permit).await,
+        Some(Ok(Some(client))) => protocols::serve(port, stream, client, permit).await,
         Some(Err(error)) if is_due(&port.header_logged, port.context.timings.warning_interval) => {
             tracing::warn!(%peer, "PROXY protocol: a connection is refused: {error}");
         }

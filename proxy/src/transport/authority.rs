@@ -29,12 +29,15 @@ const NAME_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 /// A connection whose requests all have a valid `:authority`.
 pub(crate) struct AnyAuthority {
     stream: Stream,
+    /// The byte that was read to tell the protocols apart.
+    unread: Option<u8>,
     frames: Frames,
 }
 
 impl AnyAuthority {
-    pub(crate) fn new(stream: Stream) -> Self {
+    pub(crate) fn new(stream: Stream, first_byte: u8) -> Self {
         Self {
+            unread: Some(first_byte),
             stream,
             frames: Frames::new(),
         }
@@ -261,7 +264,10 @@ impl AsyncRead for AnyAuthority {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let earlier = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        match self.unread.take_if(|_| buffer.remaining() > 0) {
+            Some(byte) => buffer.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?,
+        }
         self.frames.rewrite(&mut buffer.filled_mut()[earlier..]);
         Poll::Ready(Ok(()))
     }

@@ -1,4 +1,4 @@
-//! From a TCP connection to its calls: `accept`, then `http2`, then `grpc`.
+//! From a TCP connection to its calls: `accept`, then `protocols`, then `http2`, then `grpc`.
 
 pub(crate) mod accept;
 mod authority;
@@ -10,5 +10,6 @@ mod http2;
 #[cfg(test)]
 mod mutation;
 pub(crate) mod port;
+mod protocols;
 mod proxy_protocol;
 mod threads;

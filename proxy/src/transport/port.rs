@@ -1,27 +1,31 @@
 //! What all connections of a proxy share.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use minimq_remoting::TlsError;
 use minimq_remoting::tls::Acceptor;
+use minimq_remoting::{TlsError, is_due};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::context::Context;
+use crate::gateway::shared::Gateway;
 use crate::upstream::reachability::Reachability;
 
 pub(crate) struct Port {
     pub(crate) context: Arc<Context>,
+    pub(crate) gateway: Arc<Gateway>,
     pub(crate) reachability: Arc<Reachability>,
     pub(super) acceptor: Option<Arc<Acceptor>>,
     /// The permits of `grpcMaxConnections`.
     pub(super) connections: Arc<Semaphore>,
     pub(crate) counts: Counts,
     /// When a connection without a call, and one beyond the limit, was last logged.
-    pub(super) failure_logged: Mutex<Option<Instant>>,
+    failure_logged: Mutex<Option<Instant>>,
     pub(super) limit_logged: Mutex<Option<Instant>>,
     /// The same for one that was refused for the PROXY protocol.
     pub(super) header_logged: Mutex<Option<Instant>>,
@@ -30,8 +34,9 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn new(context: Arc<Context>) -> Result<Self, TlsError> {
+    pub(crate) fn new(context: Arc<Context>, gateway: Gateway) -> Result<Self, TlsError> {
         Ok(Self {
+            gateway: Arc::new(gateway),
             reachability: Arc::new(Reachability::new()),
             acceptor: Acceptor::for_grpc(context.config.tls())?,
             connections: Arc::new(Semaphore::new(context.config.grpc.max_connections)),
@@ -68,6 +73,12 @@ impl Port {
     pub(crate) fn own_trouble(&self) -> Option<String> {
         minimq_common::tls::trouble(&*self.context.config)
             .or_else(|| self.reachability.own_trouble())
+    }
+
+    pub(super) fn log_failure(&self, peer: SocketAddr, cause: &dyn Display) {
+        if is_due(&self.failure_logged, self.context.timings.warning_interval) {
+            tracing::warn!(%peer, "a connection to the proxy has failed before its first call: {cause}");
+        }
     }
 
     pub(super) fn too_many(&self) -> String {

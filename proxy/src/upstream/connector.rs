@@ -14,7 +14,7 @@ const SMALL_BODY: usize = 16 << 10;
 
 pub(crate) struct Connector {
     tls: ClientTls,
-    local_brokers: Option<Dialer>,
+    pub(crate) local_brokers: Option<Dialer>,
     /// `grpcMaxPendingBytes`.
     limit: u64,
     /// What brokers have not read yet. It stays when its call has timed out or was cancelled.

@@ -10,6 +10,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller};
 use minimq_protocol::internal::PROBE_FIELD;
+use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::internal::request_traits::Trait;
 
 use crate::base::Refusal;
@@ -20,6 +21,15 @@ use super::messages;
 
 /// Reads a send of the usual form, if it may be handled. Every other frame goes through `check`, which tells why it is refused.
 pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
+    allowed_send_from(control, peer.into(), frame)
+}
+
+/// As [`allowed_send`], also for the client of a gateway.
+pub(crate) fn allowed_send_from(
+    control: &AccessControl,
+    source: Source,
+    frame: &Bytes,
+) -> Option<UsualSend> {
     let mut texts = FieldTexts::default();
     let send = UsualSend::read_with_texts(frame, &mut texts)?;
     let all = send.ext_fields(&texts);
@@ -29,17 +39,21 @@ pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Opt
         code: send.code,
         fields,
         body: &send.body,
-        peer,
+        peer: source.peer,
     };
     control
-        .authorize(&checked, rights_in_fields(send.code, field))
+        .authorize_via(
+            &checked,
+            source.gateway_client,
+            rights_in_fields(send.code, field),
+        )
         .ok()?;
     drop(all);
     Some(send)
 }
 
 /// The rights of a request's sender, if the request may be handled.
-pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<Rights, Refusal> {
+pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Result<Rights, Refusal> {
     let Some(control) = &broker.access else {
         return Ok(Rights::UNLIMITED);
     };
@@ -48,9 +62,9 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         code,
         fields: || command.ext.iter(),
         body: &command.body,
-        peer,
+        peer: source.peer,
     };
-    if let Some((client, request)) = of_client(control, peer, command) {
+    if let Some((client, request)) = of_client(control, source, command) {
         return check(broker, client, &request);
     }
     // A proxy has no account, so its probes would fill the audit log.
@@ -65,17 +79,21 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
     let named = || rights_in_fields(code, |name| command.ext.get(name));
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
-        let caller = control.identify_sdk(code, &sdk, peer)?;
+        let caller = control.identify_sdk(code, &sdk, source.peer)?;
         if !Trait::ForSdks.applies_to(code) {
             let why = AclError::WrongSignature(caller.name().to_owned());
             return Err(control.refuse(&caller, why).into());
         }
         caller
     } else {
-        if is_send && control.authorize(&checked, named()).is_ok() {
+        if is_send
+            && control
+                .authorize_via(&checked, source.gateway_client, named())
+                .is_ok()
+        {
             return Ok(Rights::UNLIMITED);
         }
-        control.identify(&checked)?
+        control.identify_via(&checked, source.gateway_client)?
     };
     if is_send {
         control.require(&caller, named())?;

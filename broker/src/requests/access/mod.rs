@@ -17,6 +17,7 @@ use crate::config::BrokerConfig;
 use crate::services::Broker;
 
 pub use gate::allowed_send;
+pub(crate) use gate::allowed_send_from;
 pub(crate) use gate::{check, not_supported};
 pub(crate) use requests::{delete_account, info, update_account, update_white_list};
 

@@ -153,9 +153,14 @@ fn update_locally(
     {
         broker.log.note_requested_time();
     }
-    if ["brokerIP1", "listenPort", "brokerPermission"]
-        .into_iter()
-        .any(|key| update.changed(key))
+    if [
+        "brokerIP1",
+        "listenPort",
+        "brokerPermission",
+        "remotingAccessAddr",
+    ]
+    .into_iter()
+    .any(|key| update.changed(key))
     {
         broker.registration.changed();
     }
@@ -168,7 +173,8 @@ fn update_locally(
             ..refusal
         })?;
     }
-    Ok(PendingResponse::after(listed_times, success(request)))
+    Ok(PendingResponse::after(listed_times, success(request))
+        .and_registered(update.changed("remotingAccessAddr")))
 }
 
 /// Refuses changes that do not go with the other keys. The update itself checks each value alone.
@@ -204,5 +210,6 @@ fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String>
     }
     broker.metadata.check_retention_keys(&after)?;
     own.check_archive_keys().map_err(|why| format!("this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own keys, {why}"))?;
+    after.check_access_address()?;
     after.check_replica_keys()
 }

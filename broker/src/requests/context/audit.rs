@@ -33,9 +33,9 @@ impl RequestContext<'_, '_> {
         let control = self.broker.access.as_ref().filter(|_| is_audited(request));
         let mut change =
             control.map(
-                |control| match of_client(control, self.session.peer, request) {
+                |control| match of_client(control, self.session.source(), request) {
                     Some((client, request)) => control.audit_change(&request, client),
-                    None => control.audit_change(request, self.session.peer),
+                    None => control.audit_change(request, self.session.source()),
                 },
             );
         if let Some(change) = &mut change {

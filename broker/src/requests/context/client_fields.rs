@@ -7,9 +7,9 @@ use minimq_common::acl::internal::Right;
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::header::FOR_ACCOUNT;
+use minimq_protocol::internal::gateway::{CLIENT_ADDRESS_FIELD, Source};
 use minimq_protocol::refusal::FORWARDED;
 
-const CLIENT_ADDRESS: &str = "clientAddress";
 /// The client's field, and the one that carries its value to the master.
 const CARRIED: [(&str, &str); 4] = [
     (ACCESS_KEY, "clientAccessKey"),
@@ -30,11 +30,11 @@ pub(super) struct Signing {
 pub(super) fn for_master(request: &Command, client: IpAddr, signing: Signing) -> Command {
     // A signature covers the values of all fields, so an empty one leaves the client's valid.
     let mut passed = request.clone().with_ext(FORWARDED, "");
-    passed.ext.remove(CLIENT_ADDRESS);
+    passed.ext.remove(CLIENT_ADDRESS_FIELD);
     if !signing.has_account && !signing.master_knows_fields {
         return passed;
     }
-    passed.ext.push(CLIENT_ADDRESS, &client.to_string());
+    passed.ext.push(CLIENT_ADDRESS_FIELD, &client.to_string());
     for (own, carrier) in CARRIED {
         passed.ext.remove(carrier);
         if let Some(value) = request.ext.get(own) {
@@ -54,12 +54,12 @@ pub(super) fn for_master(request: &Command, client: IpAddr, signing: Signing) ->
 /// The client's address and request, if a slave has passed it on.
 pub(crate) fn of_client(
     control: &AccessControl,
-    peer: IpAddr,
+    peer: Source,
     passed: &Command,
-) -> Option<(IpAddr, Command)> {
-    let client = passed.ext.get(CLIENT_ADDRESS)?.parse().ok()?;
+) -> Option<(Source, Command)> {
+    let client: IpAddr = passed.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
     let mut request = passed.clone();
-    request.ext.remove(CLIENT_ADDRESS);
+    request.ext.remove(CLIENT_ADDRESS_FIELD);
     for (own, carrier) in CARRIED {
         request.ext.remove(own);
         request.ext.remove(carrier);
@@ -69,7 +69,7 @@ pub(crate) fn of_client(
     }
     // The audit log must not show a refusal if the second check lets the request pass.
     if control.allows(&control.sender_of(passed, peer), Right::ADMIN) {
-        return Some((client, request));
+        return Some((client.into(), request));
     }
     // A slave without an account has left the client's signature in place. Its word about the address does not count.
     (request.ext.get(ACCESS_KEY) == passed.ext.get(ACCESS_KEY)).then_some((peer, request))

@@ -1,9 +1,9 @@
 //! The state of one connection: requests that are collected during a read, and data that is kept between reads.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use minimq_protocol::Command;
+use minimq_protocol::internal::gateway::Source;
 use minimq_remoting::Connection;
 use minimq_store::Store;
 use tokio_util::sync::DropGuard;
@@ -33,8 +33,7 @@ pub(crate) struct Session {
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,
-    /// The client's address, for white lists.
-    pub(crate) peer: IpAddr,
+    connection: Connection,
     /// Ends the one request by which a proxy watches the rights of its client.
     pub(crate) rights_watch: Option<DropGuard>,
 }
@@ -50,9 +49,14 @@ impl Session {
             gets: GetCache::default(),
             timer: ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,
-            peer: connection.peer().ip(),
+            connection: connection.clone(),
             rights_watch: None,
         }
+    }
+
+    /// Where the requests come from, for access control.
+    pub(crate) fn source(&self) -> Source {
+        self.connection.source()
     }
 }
 

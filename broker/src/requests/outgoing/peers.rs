@@ -24,12 +24,14 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
+use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Verdict};
 use minimq_protocol::internal::{
     ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
 };
 use minimq_remoting::Client;
-use minimq_remoting::internal::NameServers;
+use minimq_remoting::internal::{NameServers, local_address};
 use tokio::net::TcpStream;
 
 use crate::base::{
@@ -165,9 +167,13 @@ impl Peers for RemotePeers {
     ) -> Call<Registered> {
         let mut request = Command::request_with(request::REGISTER_BROKER, header)
             .with_ext(TAKES_PARTS, "?")
+            .with_ext(FINGERPRINT_FIELD, extras.fingerprint)
             .with_body(topics);
         if let Some(address) = extras.master_address {
             request.ext.push(MASTER_ADDRESS_FIELD, address);
+        }
+        if let Some(address) = extras.access_address {
+            request.ext.push(ACCESS_ADDRESS, address);
         }
         if let Some(epoch) = extras.master_epoch {
             request = request.with_ext(MASTER_EPOCH, &epoch.to_string());
@@ -391,7 +397,10 @@ impl Peers for RemotePeers {
         let client = self.0.clone();
         let address = address.to_owned();
         Box::pin(async move {
-            let stream = TcpStream::connect(&address).await?;
+            let stream = match local_address(&address) {
+                Some(local) => TcpStream::connect(local).await?,
+                None => TcpStream::connect(&address).await?,
+            };
             stream.set_nodelay(true)?;
             Ok(Box::new(client.secure(&address, stream).await?) as LogStream)
         })

@@ -11,6 +11,7 @@ use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::acl_signature::{ACCESS_KEY, SigningKey};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ForwardUserChangeRequest;
+use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, frame};
 
@@ -33,7 +34,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Codes 3001 to 3003, 3006 to 3008, 31052 and 31053.
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
-    let address = cx.session.peer;
+    let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
         return cx.await_peer(Peer::Slaves, command, move |broker, request| {
             let change = ClientChange {
@@ -60,7 +61,7 @@ pub(crate) fn change_for_slave(
     envelope: &Command,
 ) -> Result<PendingResponse, Refusal> {
     let header: ForwardUserChangeRequest<'_> = envelope.header()?;
-    let address = header.client_addr.parse().ok();
+    let address = header.client_addr.parse::<IpAddr>().ok().map(Source::from);
     let request = frame::parse(envelope.body.clone()).ok();
     let Some((address, request)) = address.zip(request.as_ref()) else {
         return Err(Refusal::error(
@@ -113,7 +114,7 @@ fn hash_of(request: &Command) -> Option<RequestHash> {
 struct ClientChange<'a> {
     broker: &'a Arc<Broker>,
     request: &'a Command,
-    address: IpAddr,
+    address: Source,
 }
 
 impl ClientChange<'_> {
@@ -249,7 +250,7 @@ impl ClientChange<'_> {
             .places()
             .ok_or_else(|| no_master("this slave knows none"))?;
         let field = |name| self.request.ext.get(name);
-        let address = self.address.to_string();
+        let address = self.address.peer.to_string();
         let mut header = ForwardUserChangeRequest::default();
         header.client_addr = &address;
         header.client = field(ACCESS_KEY);

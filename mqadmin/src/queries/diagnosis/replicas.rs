@@ -18,7 +18,12 @@ use crate::topology::Topology;
 const FAR_BEHIND: i64 = 256 << 20;
 
 /// Only the master's values count, so a difference shows only after a failover.
-const FAILOVER_KEYS: [&str; 3] = ["masterAddress", "minInSyncReplicas", "quickFailover"];
+const FAILOVER_KEYS: [&str; 4] = [
+    "masterAddress",
+    "remotingAccessAddr",
+    "minInSyncReplicas",
+    "quickFailover",
+];
 
 /// A broker that answers, with its figures and settings.
 pub(super) struct Told<'p> {

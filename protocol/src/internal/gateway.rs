@@ -1,0 +1,82 @@
+//! What clients and servers exchange with a gateway: the part of a proxy that relays the classic protocol.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use crate::body::body;
+
+/// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in the answer.
+pub const KNOWS_GATEWAYS_FIELD: &str = "knowsGateways";
+
+/// In a name server's answer: the client has dialled a gateway, and reaches every server through it by `SELECT_SERVER`. The value lists
+/// the inner name servers, separated by `;`.
+pub const GATEWAY_FIELD: &str = "gateway";
+
+/// In `SELECT_SERVER`: the inner address of a broker, filter server or name server.
+pub const SERVER_FIELD: &str = "server";
+
+/// In `INTRODUCE_CLIENT`: the client's `ip:port`.
+pub const CLIENT_FIELD: &str = "client";
+
+/// In `INTRODUCE_CLIENT`: the gateway has verified a certificate of the client.
+pub const CERTIFIED_FIELD: &str = "certified";
+
+/// In a request that a slave forwards: the IP address of its client.
+pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
+
+/// The key with a set's advertised address, and the field of a registration that carries it.
+pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
+
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Source {
+    /// The other end of the connection.
+    pub peer: IpAddr,
+    /// The client that the peer has introduced. Any peer can pose as a gateway.
+    pub gateway_client: Option<IpAddr>,
+}
+
+impl From<IpAddr> for Source {
+    fn from(peer: IpAddr) -> Self {
+        Self {
+            peer,
+            gateway_client: None,
+        }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(client) = self.gateway_client {
+            write!(out, "{client} via ")?;
+        }
+        self.peer.to_canonical().fmt(out)
+    }
+}
+
+body! {
+    /// The servers of one broker set.
+    #[derive(Eq)]
+    pub struct SetTopology: Standard {
+        /// The address at which stock clients reach its gateways.
+        advertised: Option<String> = "advertised";
+        /// Its cluster.
+        cluster: Option<String> = "cluster";
+        /// The filter servers, by the address of their broker.
+        filter_servers: BTreeMap<String, Vec<String>> = "filterServers";
+        /// The brokers' addresses by id. The master has 0.
+        members: BTreeMap<i64, String> = "members";
+    }
+}
+
+body! {
+    /// Answer to `GET_TOPOLOGY`.
+    #[derive(Eq)]
+    pub struct Topology: Standard {
+        /// Whether this name server is cut off, so that others may know newer masters.
+        is_in_doubt: bool = "inDoubt";
+        /// All sets by name, including those that are down.
+        sets: BTreeMap<String, SetTopology> = "sets";
+    }
+}

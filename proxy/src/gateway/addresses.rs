@@ -1,0 +1,190 @@
+//! Which inner address the gateway dials, and which outer addresses it gives to stock clients.
+
+use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
+use minimq_protocol::code::request;
+use minimq_protocol::internal::gateway::{SetTopology, Topology};
+
+use crate::gateway::request::Refusal;
+
+const MASTER_ID: i64 = 0;
+
+/// The server at the end of an upstream connection.
+#[derive(Clone, Debug)]
+pub(super) enum Target {
+    Master,
+    /// That of the master.
+    FilterServer,
+    Selected(String),
+}
+
+/// The keys that say which set a gateway leads to.
+pub(super) struct Home {
+    pub(super) set: Option<String>,
+    pub(super) cluster: Option<String>,
+    /// Overrides the address that the set has registered.
+    pub(super) advertised: Option<String>,
+}
+
+/// A topology as one gateway sees it.
+pub(super) struct Addresses<'a> {
+    pub(super) topology: &'a Topology,
+    pub(super) home: &'a Home,
+}
+
+impl Addresses<'_> {
+    fn own_set(&self) -> Result<(&String, &SetTopology), Refusal> {
+        let mut candidates = self
+            .topology
+            .sets
+            .iter()
+            .filter(|(name, set)| match &self.home.set {
+                Some(own) => own == *name,
+                None => self.home.cluster.is_none() || self.home.cluster == set.cluster,
+            });
+        match (candidates.next(), candidates.next()) {
+            (Some(own), None) => Ok(own),
+            (Some(_), Some(_)) => Err(Refusal::error(
+                "there are several broker sets: name the one of this proxy with its key gatewayBrokerName",
+            )),
+            (None, _) => Err(Refusal::unavailable(match &self.home.set {
+                Some(name) => format!(
+                    "the name servers do not know {name}, the set of this proxy (gatewayBrokerName)"
+                ),
+                None => "the name servers know no broker of this proxy's cluster".to_owned(),
+            })),
+        }
+    }
+
+    /// The inner address of a target.
+    pub(super) fn resolve(&self, target: &Target) -> Result<String, Refusal> {
+        if let Target::Selected(address) = target {
+            return Ok(address.clone());
+        }
+        let (name, set) = self.own_set()?;
+        let master = set
+            .members
+            .get(&MASTER_ID)
+            .ok_or_else(|| Refusal::unavailable(format!("{name} has no master now")))?;
+        if let Target::Master = target {
+            return Ok(master.clone());
+        }
+        // An upload and its pulls must meet at one filter server, also through different gateways.
+        let first = set.filter_servers.get(master).into_iter().flatten().min();
+        first.cloned().ok_or_else(|| {
+            Refusal::unavailable(format!("the master of {name} has no filter server now"))
+        })
+    }
+
+    /// Whether a broker or filter server has registered this address.
+    pub(super) fn is_registered(&self, address: &str) -> bool {
+        self.topology.sets.values().any(|set| {
+            let mut servers = set
+                .members
+                .values()
+                .chain(set.filter_servers.values().flatten());
+            servers.any(|server| server == address)
+        })
+    }
+
+    /// The outer address of a set. An inner one in its place could lead the client to another cluster.
+    fn advertised(&self, name: &str) -> Result<&String, Refusal> {
+        let (own, _) = self.own_set()?;
+        let address_of = |name: &str| {
+            let overridden = self.home.advertised.as_ref().filter(|_| name == own);
+            overridden.or_else(|| self.topology.sets.get(name)?.advertised.as_ref())
+        };
+        let address = address_of(name).ok_or_else(|| {
+            Refusal::error(format!(
+                "{name} has no address for RocketMQ's classic clients at the proxy's port: start it with --advertise HOST:PORT, or run \
+                 `mqadmin broker alter {name} --set remotingAccessAddr=HOST:PORT`, with the address that they dial"
+            ))
+        })?;
+        let mut sets = self.topology.sets.iter();
+        match sets.find(|(other, set)| {
+            *other != name && !set.members.is_empty() && address_of(other) == Some(address)
+        }) {
+            Some((other, _)) => Err(Refusal::error(format!(
+                "{name} and {other} both advertise {address}: give each set its own proxies and address (--advertise, remotingAccessAddr)"
+            ))),
+            None => Ok(address),
+        }
+    }
+
+    /// Why stock clients lack routes although the operator has advertised an address for them.
+    pub(super) fn problem(&self) -> Option<String> {
+        let own = match self.own_set() {
+            Ok((_, own)) => own,
+            Err(refusal) => return self.home.advertised.as_ref().map(|_| refusal.remark),
+        };
+        self.home.advertised.as_ref().or(own.advertised.as_ref())?;
+        let sets = self.topology.sets.iter();
+        sets.filter(|(_, set)| set.cluster == own.cluster && set.members.contains_key(&MASTER_ID))
+            .find_map(|(name, _)| Some(self.advertised(name).err()?.remark))
+    }
+
+    /// The function that replaces the inner addresses in the body of a name server's answer, if it has any.
+    pub(super) fn rewriter(code: i32) -> Option<Rewriter> {
+        match code {
+            request::GET_ROUTEINFO_BY_TOPIC => Some(rewrite_route),
+            request::GET_BROKER_CLUSTER_INFO => Some(rewrite_cluster),
+            request::GET_SYSTEM_TOPIC_LIST_FROM_NS => Some(rewrite_topic_list),
+            _ => None,
+        }
+    }
+
+    /// The gateway stays master during an election, so a client's route never changes.
+    fn name_gateway(&self, set: &mut BrokerData) -> Result<&String, Refusal> {
+        let address = self.advertised(&set.broker_name)?;
+        set.broker_addrs = [(MASTER_ID, address.clone())].into();
+        Ok(address)
+    }
+}
+
+type Rewriter = fn(&Addresses<'_>, &[u8]) -> Result<Vec<u8>, Refusal>;
+
+fn rewrite_route(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let mut route = TopicRouteData::from_json(body).map_err(unreadable)?;
+    let inner = std::mem::take(&mut route.filter_server_table);
+    for set in &mut route.broker_datas {
+        let mut filter_servers = set
+            .broker_addrs
+            .values()
+            .filter_map(|member| inner.get(member))
+            .flatten();
+        let has_filter_server = filter_servers.next().is_some();
+        let gateway = addresses.name_gateway(set)?;
+        if has_filter_server {
+            route
+                .filter_server_table
+                .insert(gateway.clone(), vec![gateway.clone()]);
+        }
+    }
+    Ok(route.to_wire())
+}
+
+/// Leaves out other clusters at the same name servers, which need not have gateways.
+fn rewrite_cluster(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let mut info = ClusterInfo::from_json(body).map_err(unreadable)?;
+    let (_, own) = addresses.own_set()?;
+    info.cluster_addr_table
+        .retain(|name, _| Some(name) == own.cluster.as_ref());
+    info.broker_addr_table
+        .retain(|_, set| set.cluster == own.cluster);
+    for set in info.broker_addr_table.values_mut() {
+        addresses.name_gateway(set)?;
+    }
+    Ok(info.to_wire())
+}
+
+fn rewrite_topic_list(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let mut list = TopicList::from_json(body).map_err(unreadable)?;
+    let (own, _) = addresses.own_set()?;
+    list.broker_addr = Some(addresses.advertised(own)?.clone());
+    Ok(list.to_wire())
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Refusal {
+    Refusal::error(format!(
+        "the gateway cannot read the name server's answer: {error}"
+    ))
+}

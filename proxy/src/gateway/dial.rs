@@ -1,0 +1,149 @@
+//! Opens a connection to a server for one client.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
+use minimq_protocol::{Command, frame};
+use minimq_remoting::internal::{FrameStream, local_address};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::gateway::addresses::Target;
+use crate::gateway::request::Refusal;
+use crate::gateway::shared::{ClientIdentity, Gateway};
+
+/// A connection whose server knows for which client it is.
+pub(super) struct ServerConnection {
+    pub(super) address: String,
+    pub(super) stream: FrameStream,
+}
+
+impl ServerConnection {
+    /// Only for a connection without other open requests.
+    pub(super) async fn call(&mut self, request: &Bytes) -> Result<Command, Refusal> {
+        self.stream.output.push(request);
+        let answer = self
+            .stream
+            .next_frame()
+            .await
+            .map_err(|error| unreachable(&self.address, error))?;
+        frame::parse(answer).map_err(|error| unreachable(&self.address, error))
+    }
+}
+
+pub(super) fn unreachable(address: &str, cause: impl std::fmt::Display) -> Refusal {
+    Refusal::unavailable(format!(
+        "the gateway gets no answer from {address}: {cause}"
+    ))
+}
+
+/// Dials in the name of one client.
+#[derive(Clone)]
+pub(super) struct ClientDialer {
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) client: ClientIdentity,
+}
+
+impl ClientDialer {
+    /// A server that does not accept the introduction gets no frame, because it would give the client the rights of the gateway's address.
+    pub(super) async fn dial(&self, address: &str) -> Result<ServerConnection, Refusal> {
+        let mut connection = ServerConnection {
+            address: address.to_owned(),
+            stream: self
+                .open(address)
+                .await
+                .map_err(|error| unreachable(address, error))?,
+        };
+        let mut introduction = Command::request(request::INTRODUCE_CLIENT)
+            .with_ext(CLIENT_FIELD, &self.client.address.to_string());
+        if self.client.has_verified_certificate {
+            introduction.ext.push(CERTIFIED_FIELD, "true");
+        }
+        let answer = connection.call(&introduction.to_frame()).await?;
+        if answer.code != response::SUCCESS {
+            return Err(Refusal::error(format!(
+                "{address} is older than mini-MQ 0.1.6, or takes no clients of this gateway: {}",
+                answer.remark().trim()
+            )));
+        }
+        Ok(connection)
+    }
+
+    async fn open(&self, address: &str) -> io::Result<FrameStream> {
+        let gateway = &self.gateway;
+        if let Some(pipe) = gateway
+            .local_brokers
+            .as_ref()
+            .and_then(|dial| dial(address))
+        {
+            return Ok(FrameStream::of_pipe(pipe?, &gateway.budget));
+        }
+        let socket = match local_address(address) {
+            Some(local) => TcpStream::connect(local).await?,
+            None => TcpStream::connect(address).await?,
+        };
+        socket.set_nodelay(true)?;
+        FrameStream::of_socket(
+            gateway.client.secure(address, socket).await?,
+            &[],
+            &gateway.budget,
+        )
+    }
+
+    /// Dials an address that the client has chosen, if it is one of the cluster's servers.
+    pub(super) async fn dial_selected(&self, address: &str) -> Result<ServerConnection, Refusal> {
+        let gateway = &self.gateway;
+        let is_known = gateway
+            .topology
+            .name_servers
+            .iter()
+            .any(|server| server == address)
+            || {
+                let topology = gateway.topology.fresh().await?;
+                gateway.addresses(&topology).is_registered(address)
+            };
+        if !is_known {
+            return Err(Refusal::error(format!(
+                "no server behind this gateway has registered the inner address {address:.300}"
+            )));
+        }
+        timeout(gateway.timings.hold, self.dial(address))
+            .await
+            .map_err(|elapsed| unreachable(address, elapsed))?
+    }
+
+    /// Keeps trying for the time of an election.
+    pub(super) async fn dial_target(self, target: Target) -> Result<ServerConnection, Refusal> {
+        let gateway = &self.gateway;
+        let mut failure = Refusal::unavailable("the gateway gets no answer from its broker set");
+        let attempts = async {
+            let mut changes = gateway.topology.subscribe();
+            let mut topology = gateway.topology.fresh().await;
+            loop {
+                changes.mark_unchanged();
+                let attempt = async {
+                    let topology = topology?;
+                    let address = gateway.addresses(&topology).resolve(&target)?;
+                    self.dial(&address).await
+                };
+                tokio::select! {
+                    outcome = attempt => match outcome {
+                        Err(refusal) if refusal.code == response::SERVICE_NOT_AVAILABLE => failure = refusal,
+                        outcome => return outcome,
+                    },
+                    // A machine that has vanished does not even refuse the connection.
+                    _ = changes.changed() => {}
+                }
+                sleep(gateway.timings.retry_pause).await;
+                topology = gateway.topology.last();
+            }
+        };
+        let outcome = timeout(gateway.timings.hold, attempts).await;
+        outcome
+            .unwrap_or(Err(failure))
+            .inspect_err(|refusal| gateway.warn(self.client, &refusal.remark))
+    }
+}

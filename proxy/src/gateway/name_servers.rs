@@ -1,0 +1,198 @@
+//! Passes one client's requests to the name servers, one at a time.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use minimq_protocol::code::response;
+use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
+use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::{Command, frame};
+use minimq_remoting::internal::FrameQueue;
+use tokio::time::timeout;
+
+use crate::gateway::addresses::Addresses;
+use crate::gateway::dial::{ClientDialer, ServerConnection, unreachable};
+use crate::gateway::request::{Refusal, Request};
+use crate::gateway::topology::no_name_server;
+
+/// The limit for one request, and the size of the queue at which the client is no longer read.
+const MAX_BYTES: usize = 64 << 10;
+
+pub(super) struct NameServers {
+    dialer: ClientDialer,
+    queue: VecDeque<(Request, Bytes)>,
+    queued_bytes: usize,
+    /// The call takes the connection, and gives it back with its answer.
+    connection: Option<ServerConnection>,
+    call: Option<BoxFuture<'static, (Option<ServerConnection>, Command)>>,
+}
+
+impl NameServers {
+    pub(super) fn new(dialer: ClientDialer) -> Self {
+        Self {
+            dialer,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            connection: None,
+            call: None,
+        }
+    }
+
+    pub(super) fn push(&mut self, request: Request, frame: &Bytes) -> Result<(), Refusal> {
+        if request.id.oneway || frame.len() > MAX_BYTES {
+            return Err(Refusal::needs_inner_address(&format!(
+                "{} as a one-way request or with more than {MAX_BYTES} bytes",
+                request.name()
+            )));
+        }
+        self.queued_bytes += frame.len();
+        // A slice would keep the whole read buffer.
+        self.queue
+            .push_back((request, Bytes::copy_from_slice(frame)));
+        Ok(())
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.queued_bytes >= MAX_BYTES
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.call.is_none() && self.queue.is_empty()
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) {
+        loop {
+            if let Some(call) = &mut self.call {
+                let Poll::Ready((connection, answer)) = call.poll_unpin(cx) else {
+                    return;
+                };
+                to_client.push(&answer.to_frame());
+                self.connection = connection;
+                self.call = None;
+            }
+            if to_client.is_congested() {
+                return;
+            }
+            let Some((request, frame)) = self.queue.pop_front() else {
+                return;
+            };
+            self.queued_bytes -= frame.len();
+            let call = Call {
+                dialer: self.dialer.clone(),
+                request,
+                frame,
+            };
+            self.call = Some(call.run(self.connection.take()).boxed());
+        }
+    }
+}
+
+struct Call {
+    dialer: ClientDialer,
+    request: Request,
+    frame: Bytes,
+}
+
+impl Call {
+    async fn run(
+        self,
+        mut connection: Option<ServerConnection>,
+    ) -> (Option<ServerConnection>, Command) {
+        let gateway = &self.dialer.gateway;
+        let outcome = async {
+            if Trait::Changes.applies_to(self.request.code) {
+                self.ask_all().await
+            } else {
+                self.rewrite(self.ask_any(&mut connection).await?).await
+            }
+        };
+        let answer = outcome.await.unwrap_or_else(|refusal| {
+            gateway.stats.refusals.fetch_add(1, Ordering::Relaxed);
+            gateway.warn(self.dialer.client, &refusal.remark);
+            refusal.to_answer(self.request.id)
+        });
+        (
+            connection,
+            answer.with_ext(GATEWAY_FIELD, &gateway.topology.name_servers.join(";")),
+        )
+    }
+
+    /// The client takes the gateway for the only name server, and name servers do not copy changes from each other.
+    async fn ask_all(&self) -> Result<Command, Refusal> {
+        let gateway = &self.dialer.gateway;
+        let calls = gateway
+            .topology
+            .name_servers
+            .iter()
+            .map(|address| async move {
+                let outcome = timeout(gateway.timings.hold, self.ask(address, &mut None)).await;
+                outcome.map_err(|elapsed| unreachable(address, elapsed))?
+            });
+        let answers: Result<Vec<_>, Refusal> = join_all(calls).await.into_iter().collect();
+        let mut answers = answers.map_err(|refusal| {
+            Refusal::error(format!(
+                "only some name servers may have the change, so repeat it: {}",
+                refusal.remark
+            ))
+        })?;
+        let failed = answers
+            .iter()
+            .position(|answer| answer.code != response::SUCCESS);
+        Ok(answers.swap_remove(failed.unwrap_or(0)))
+    }
+
+    async fn ask_any(&self, connection: &mut Option<ServerConnection>) -> Result<Command, Refusal> {
+        let gateway = &self.dialer.gateway;
+        let mut cause = String::new();
+        let mut addresses = gateway.topology.name_servers_in_order().peekable();
+        while let Some(address) = addresses.next() {
+            let time = match addresses.peek() {
+                Some(_) => gateway.timings.name_server_answer,
+                None => gateway.timings.probe_answer,
+            };
+            cause = match timeout(time, self.ask(address, connection)).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(refusal)) => refusal.remark,
+                Err(elapsed) => unreachable(address, elapsed).remark,
+            };
+        }
+        Err(no_name_server(&cause))
+    }
+
+    /// Leaves a connection in `kept` only if no answer is outstanding on it.
+    async fn ask(
+        &self,
+        address: &str,
+        kept: &mut Option<ServerConnection>,
+    ) -> Result<Command, Refusal> {
+        // The name server may have closed the kept connection while it was idle.
+        if let Some(mut connection) = kept.take().filter(|kept| kept.address == address)
+            && let Ok(answer) = connection.call(&self.frame).await
+        {
+            *kept = Some(connection);
+            return Ok(answer);
+        }
+        let mut connection = self.dialer.dial(address).await?;
+        let answer = connection.call(&self.frame).await?;
+        *kept = Some(connection);
+        Ok(answer)
+    }
+
+    async fn rewrite(&self, mut answer: Command) -> Result<Command, Refusal> {
+        let knows_gateways = frame::parse(self.frame.clone())
+            .is_ok_and(|request| request.ext.contains(KNOWS_GATEWAYS_FIELD));
+        if let Some(rewrite) = Addresses::rewriter(self.request.code)
+            && answer.code == response::SUCCESS
+            && !knows_gateways
+        {
+            let gateway = &self.dialer.gateway;
+            let topology = gateway.topology.fresh().await?;
+            answer.body = rewrite(&gateway.addresses(&topology), &answer.body)?.into();
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,381 @@
+//! Serves one client's connection, from its first frame to its reset.
+//!
+//! The Java client of 4.9 gives up its open requests only at a reset, and the Go client not even then: both wait for their timeouts.
+//! So the relay answers what is open, and resets a connection at a moment when no request is on its way.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::gateway::SERVER_FIELD;
+use minimq_protocol::{Command, FrameError, frame};
+use minimq_remoting::internal::FrameStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::gateway::addresses::Target;
+use crate::gateway::dial::ClientDialer;
+use crate::gateway::name_servers::NameServers;
+use crate::gateway::request::{ClientFrame, Destination, Refusal, Request, classify};
+use crate::gateway::shared::{ClientIdentity, Gateway};
+use crate::gateway::upstream::{Ended, Upstream};
+
+/// Serves a connection until it ends. With an `objection`, the client only learns why it is not served.
+pub(crate) async fn serve(
+    gateway: Arc<Gateway>,
+    client: ClientIdentity,
+    stream: FrameStream,
+    objection: Option<String>,
+) {
+    let _counted = gateway.stats.connections.charge(1);
+    stream.reset_on_drop();
+    let mut relay = Relay::new(
+        ClientDialer {
+            gateway: gateway.clone(),
+            client,
+        },
+        stream,
+    );
+    match relay.start(objection).await {
+        Ok(Start::Accepted) => relay.run().await,
+        Ok(Start::Refused) => {
+            let _ = timeout(gateway.timings.short_request, relay.client.close()).await;
+            return;
+        }
+        Err(error) => relay.log(&error),
+    }
+    drop(relay.client);
+    tokio::join!(relay.primary.close(), relay.filter_server.close());
+}
+
+enum Start {
+    Accepted,
+    Refused,
+}
+
+/// How the relay treats its client. A stop goes through these in order, until it finds a quiet moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Open,
+    /// Answers leave only with the reset, so that a client which sends after each answer falls silent.
+    WithholdingAnswers,
+    NotReading,
+}
+
+enum Event {
+    /// A connection upstream has ended. The next server knows nothing of the client.
+    ServerChanged,
+    /// The server that the client has selected is gone.
+    SelectedServerLost,
+    ClientLeft,
+}
+
+/// Counts that grow while a connection is in use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Activity {
+    frames_read: u64,
+    bytes_written: u64,
+}
+
+struct Relay {
+    dialer: ClientDialer,
+    client: FrameStream,
+    /// To the master, or to the server that the client has selected.
+    primary: Upstream,
+    filter_server: Upstream,
+    name_servers: NameServers,
+    flow: Flow,
+    frames_read: u64,
+}
+
+impl Relay {
+    fn new(dialer: ClientDialer, client: FrameStream) -> Self {
+        Self {
+            client,
+            primary: Upstream::new(dialer.clone(), Target::Master),
+            filter_server: Upstream::new(dialer.clone(), Target::FilterServer),
+            name_servers: NameServers::new(dialer.clone()),
+            dialer,
+            flow: Flow::Open,
+            frames_read: 0,
+        }
+    }
+
+    async fn start(&mut self, objection: Option<String>) -> io::Result<Start> {
+        let gateway = self.dialer.gateway.clone();
+        let frame = tokio::select! {
+            biased;
+            frame = timeout(gateway.timings.request_read, self.client.next_frame()) => frame??,
+            () = gateway.stopping.cancelled() => return Err(io::ErrorKind::ConnectionAborted.into()),
+        };
+        let first = frame::parse(frame.clone()).map_err(invalid)?;
+        let outcome = match objection {
+            Some(objection) => Err(Refusal::unavailable(objection)),
+            None if first.code == request::SELECT_SERVER => self.select_server(&first).await,
+            None => return self.dispatch(&frame).map(|()| Start::Accepted),
+        };
+        let Err(refusal) = outcome else {
+            return Ok(Start::Accepted);
+        };
+        gateway.refuse(Request::of(&first), &refusal, &mut self.client.output);
+        Ok(Start::Refused)
+    }
+
+    async fn select_server(&mut self, request: &Command) -> Result<(), Refusal> {
+        let address = request.ext.get(SERVER_FIELD).unwrap_or_default();
+        self.primary
+            .select(self.dialer.dial_selected(address).await?);
+        self.client
+            .output
+            .push(&Command::response_to(request, response::SUCCESS).to_frame());
+        Ok(())
+    }
+
+    async fn run(&mut self) {
+        let gateway = self.dialer.gateway.clone();
+        let timings = &gateway.timings;
+        let mut topology = gateway.topology.subscribe();
+        let mut watchdog = Watchdog::new(self.activity());
+        let mut tick = pin!(sleep(timings.short_request));
+        loop {
+            tokio::select! {
+                event = poll_fn(|cx| self.poll(cx)) => {
+                    // A reset makes clients send their heartbeats at once. That is not worth a failed send of a busy client.
+                    let Event::ServerChanged = event else { break };
+                    if timeout(timings.short_request, self.until_quiet()).await.is_ok() {
+                        break;
+                    }
+                }
+                _ = topology.changed() => self.follow_topology(),
+                () = &mut tick => {
+                    if watchdog.has_expired(self) {
+                        return;
+                    }
+                    // A change may have come while a connection was being made.
+                    self.follow_topology();
+                    tick.set(sleep(timings.short_request));
+                }
+                () = gateway.stopping.cancelled() => {
+                    let _ = timeout(gateway.shutdown_time, self.wind_down()).await;
+                    break;
+                }
+            }
+        }
+        let _ = timeout(timings.hold, self.flush()).await;
+    }
+
+    fn follow_topology(&mut self) {
+        let gateway = &self.dialer.gateway;
+        if let Ok(topology) = gateway.topology.last() {
+            self.primary.follow(&gateway.addresses(&topology));
+            self.filter_server.follow(&gateway.addresses(&topology));
+        }
+    }
+
+    async fn wind_down(&mut self) {
+        let stage = self.dialer.gateway.timings.stop_stage;
+        for next in [Flow::WithholdingAnswers, Flow::NotReading] {
+            self.primary.end_long_polls();
+            self.filter_server.end_long_polls();
+            if timeout(stage, self.until_quiet()).await.is_ok() {
+                return;
+            }
+            self.flow = next;
+        }
+        self.until_quiet().await;
+    }
+
+    /// Relays until nothing is open and nothing has happened for a moment, or until the connection has to end anyway.
+    async fn until_quiet(&mut self) {
+        loop {
+            let before = self.activity();
+            match timeout(
+                self.dialer.gateway.timings.quiet,
+                poll_fn(|cx| self.poll(cx)),
+            )
+            .await
+            {
+                Ok(Event::ClientLeft | Event::SelectedServerLost) => return,
+                Err(_) if self.activity() == before && self.is_idle() => return,
+                _ => {}
+            }
+        }
+    }
+
+    /// Writes the last answers, and the last one-way requests of a client that has left.
+    async fn flush(&mut self) {
+        self.flow = Flow::NotReading;
+        poll_fn(|cx| {
+            while self.poll(cx).is_ready() {}
+            if self.primary.has_written_all() {
+                self.client.poll_flush(cx)
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    }
+
+    fn is_idle(&self) -> bool {
+        self.primary.is_idle() && self.filter_server.is_idle() && self.name_servers.is_idle()
+    }
+
+    fn activity(&self) -> Activity {
+        Activity {
+            frames_read: self.frames_read,
+            bytes_written: self.client.written_bytes(),
+        }
+    }
+
+    fn may_read(&self) -> bool {
+        self.flow != Flow::NotReading
+            && !self.client.output.is_congested()
+            && !self.primary.is_congested()
+            && !self.filter_server.is_congested()
+            && !self.name_servers.is_congested()
+    }
+
+    /// Moves frames until each source is empty or has a congested sink. The frames of one read leave in one write.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        loop {
+            let requests = self.poll_requests(cx);
+            if let Poll::Ready(Err(error)) = &requests {
+                self.log(error);
+                return Poll::Ready(Event::ClientLeft);
+            }
+            let to_client = &mut self.client.output;
+            self.name_servers.poll(cx, to_client);
+            for upstream in [&mut self.primary, &mut self.filter_server] {
+                match upstream.poll(cx, to_client) {
+                    Poll::Pending => {}
+                    Poll::Ready(Ended::Lost) if upstream.is_selected() => {
+                        return Poll::Ready(Event::SelectedServerLost);
+                    }
+                    Poll::Ready(ended) => {
+                        upstream.refuse_open(ended, to_client);
+                        return Poll::Ready(Event::ServerChanged);
+                    }
+                }
+            }
+            let has_answers = !to_client.is_empty();
+            let may_write = self.flow != Flow::WithholdingAnswers || to_client.is_congested();
+            let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
+            // A source that was paused has registered no waker.
+            let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
+            if !has_new_room {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// `Ready(Ok)`: reading has to pause.
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.may_read() {
+            let frame = std::task::ready!(self.client.poll_frame(cx))?;
+            self.dispatch(&frame)?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn dispatch(&mut self, frame: &Bytes) -> io::Result<()> {
+        self.frames_read += 1;
+        let (request, outcome) = match classify(frame).map_err(invalid)? {
+            ClientFrame::Request(request, destination) => {
+                (request, self.forward(request, destination, frame))
+            }
+            ClientFrame::Forbidden(request, refusal) => (request, Err(refusal)),
+            ClientFrame::Response => {
+                self.primary.push_response(frame);
+                return Ok(());
+            }
+        };
+        let gateway = &self.dialer.gateway;
+        gateway.stats.requests.fetch_add(1, Ordering::Relaxed);
+        if let Err(refusal) = outcome {
+            gateway.refuse(request, &refusal, &mut self.client.output);
+        }
+        Ok(())
+    }
+
+    fn forward(
+        &mut self,
+        request: Request,
+        destination: Destination,
+        frame: &Bytes,
+    ) -> Result<(), Refusal> {
+        if request.is_long_poll() && self.dialer.gateway.stopping.is_cancelled() {
+            return Err(Refusal::stopping());
+        }
+        match destination {
+            _ if self.primary.is_selected() => self.primary.push(request, frame),
+            Destination::Master => self.primary.push(request, frame),
+            Destination::FilterServer => self.filter_server.push(request, frame),
+            Destination::NameServers => self.name_servers.push(request, frame)?,
+            Destination::Ambiguous => return Err(Refusal::needs_inner_address(request.name())),
+        }
+        Ok(())
+    }
+
+    fn log(&self, error: &io::Error) {
+        let cause = match error.kind() {
+            io::ErrorKind::InvalidData => error.to_string(),
+            io::ErrorKind::OutOfMemory => format!("{error} (grpcMaxPendingBytes)"),
+            _ => return,
+        };
+        self.dialer.gateway.warn(self.dialer.client, &cause);
+    }
+}
+
+fn invalid(error: FrameError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// Notices a connection that is unused, or whose client does not read.
+struct Watchdog {
+    activity: Activity,
+    last_activity: Instant,
+    stalled_since: Option<Instant>,
+}
+
+impl Watchdog {
+    fn new(activity: Activity) -> Self {
+        Self {
+            activity,
+            last_activity: Instant::now(),
+            stalled_since: None,
+        }
+    }
+
+    fn has_expired(&mut self, relay: &Relay) -> bool {
+        let gateway = &relay.dialer.gateway;
+        let before = std::mem::replace(&mut self.activity, relay.activity());
+        if self.activity != before {
+            self.last_activity = Instant::now();
+        }
+        if relay.client.output.is_empty() || self.activity.bytes_written != before.bytes_written {
+            self.stalled_since = None;
+            return self.last_activity.elapsed() >= gateway.timings.idle;
+        }
+        let limit = if gateway.budget.is_full() {
+            gateway.timings.short_request
+        } else {
+            gateway.timings.response_read
+        };
+        let has_expired = self
+            .stalled_since
+            .get_or_insert_with(Instant::now)
+            .elapsed()
+            >= limit;
+        if has_expired {
+            gateway.warn(
+                relay.dialer.client,
+                "it does not read its answers, so its connection is closed",
+            );
+        }
+        has_expired
+    }
+}

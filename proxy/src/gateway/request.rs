@@ -1,0 +1,173 @@
+//! Decides from its header where a client's frame goes.
+
+use bytes::Bytes;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::command::UsualSend;
+use minimq_protocol::header::{PullMessageRequest, SDK_PEER};
+use minimq_protocol::internal::gateway::CLIENT_ADDRESS_FIELD;
+use minimq_protocol::internal::request_traits::{Trait, whole_code};
+use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
+use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::{Command, FrameError, RequestId, frame};
+
+/// With these fields a server speaks for a client. A broker might believe them because they come from the gateway's address.
+const FIELDS_OF_SERVERS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
+
+/// The gateway's own answer to a request.
+#[derive(Clone, Debug)]
+pub(super) struct Refusal {
+    pub(super) code: i32,
+    pub(super) remark: String,
+    kind: Option<RefusalKind>,
+}
+
+impl Refusal {
+    pub(super) fn new(code: i32, remark: impl Into<String>) -> Self {
+        Self {
+            code,
+            remark: remark.into(),
+            kind: None,
+        }
+    }
+
+    /// An operator has to act.
+    pub(super) fn error(remark: impl Into<String>) -> Self {
+        Self::new(response::SYSTEM_ERROR, remark)
+    }
+
+    /// Clients try again.
+    pub(super) fn unavailable(remark: impl Into<String>) -> Self {
+        Self::new(response::SERVICE_NOT_AVAILABLE, remark)
+    }
+
+    pub(super) fn stopping() -> Self {
+        Self {
+            kind: Some(RefusalKind::Stopping),
+            ..Self::unavailable("the gateway is stopping")
+        }
+    }
+
+    pub(super) fn needs_inner_address(what: &str) -> Self {
+        Self::new(
+            response::NO_PERMISSION,
+            format!(
+                "{what} does not pass the proxy's port: it needs the inner address of a name server or broker"
+            ),
+        )
+    }
+
+    pub(super) fn to_answer(&self, id: RequestId) -> Command {
+        let answer = Command::response(id, self.code).with_remark(&self.remark);
+        match self.kind {
+            Some(kind) => answer.with_ext(refusal::FIELD, kind.name()),
+            None => answer,
+        }
+    }
+}
+
+/// What the gateway remembers of a request until it is answered.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub(super) id: RequestId,
+    pub(super) code: i32,
+}
+
+impl Request {
+    pub(super) fn of(command: &Command) -> Self {
+        Self {
+            id: command.id(),
+            code: whole_code(command),
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        request::name(self.code).unwrap_or_default()
+    }
+
+    pub(super) fn is_long_poll(self) -> bool {
+        Trait::LongPoll.applies_to(self.code)
+    }
+
+    /// A stock consumer takes any refusal of its query for "no offset", and skips to the end of the queue.
+    pub(super) fn takes_refusal(self) -> bool {
+        !self.id.oneway && self.code != request::QUERY_CONSUMER_OFFSET
+    }
+}
+
+/// Where a request goes unless its connection has selected a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    Master,
+    FilterServer,
+    NameServers,
+    /// The gateway cannot know which server is meant.
+    Ambiguous,
+}
+
+pub(super) enum ClientFrame {
+    Request(Request, Destination),
+    Forbidden(Request, Refusal),
+    /// The answer to a request of the broker.
+    Response,
+}
+
+/// Uses the servers' own parsers, so that no frame can mean one thing here and another there.
+pub(super) fn classify(frame: &Bytes) -> Result<ClientFrame, FrameError> {
+    if let Some(UsualSend { id, code, .. }) = UsualSend::read(frame) {
+        return Ok(ClientFrame::Request(
+            Request { id, code },
+            Destination::Master,
+        ));
+    }
+    let command = frame::parse(frame.clone())?;
+    if command.is_response() {
+        return Ok(ClientFrame::Response);
+    }
+    let request = Request::of(&command);
+    Ok(match check(request, &command) {
+        Ok(()) => ClientFrame::Request(request, destination(request.code, &command)),
+        Err(refusal) => ClientFrame::Forbidden(request, refusal),
+    })
+}
+
+fn check(request: Request, command: &Command) -> Result<(), Refusal> {
+    // A later release may give an unknown code to its servers.
+    if request::name(request.code).is_none() {
+        let remark = format!(" request type {} not supported", request.code);
+        return Err(Refusal::new(response::REQUEST_CODE_NOT_SUPPORTED, remark));
+    }
+    if request.code == request::SELECT_SERVER {
+        return Err(Refusal::error(
+            "only the first request of a connection can select a server",
+        ));
+    }
+    if Trait::ServersOnly.applies_to(request.code) {
+        return Err(Refusal::needs_inner_address(request.name()));
+    }
+    match command
+        .ext
+        .iter()
+        .find(|(name, _)| FIELDS_OF_SERVERS.contains(name))
+    {
+        Some((name, _)) => Err(Refusal::needs_inner_address(&format!(
+            "a request with the field {name}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn destination(code: i32, command: &Command) -> Destination {
+    let is_filtered_pull = matches!(code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE)
+        && command
+            .header::<PullMessageRequest<'_>>()
+            .is_ok_and(|pull| pull_flag::has(pull.sys_flag, pull_flag::CLASS_FILTER));
+    if is_filtered_pull || Trait::ToFilterServer.applies_to(code) {
+        Destination::FilterServer
+    } else if Trait::ToNameServer.applies_to(code) {
+        Destination::NameServers
+    } else if Trait::ToSelectedServer.applies_to(code) {
+        Destination::Ambiguous
+    } else {
+        Destination::Master
+    }
+}

@@ -1,0 +1,116 @@
+//! What all connections of a gateway share.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use minimq_common::internal::ByteCount;
+use minimq_protocol::internal::gateway::Topology;
+use minimq_remoting::internal::{Dialer, FrameBudget, FrameQueue};
+use minimq_remoting::{Client, ClientConfig, TlsError, is_due};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::ProxyConfig;
+use crate::gateway::addresses::{Addresses, Home};
+use crate::gateway::request::{Refusal, Request};
+use crate::gateway::topology::TopologyWatch;
+use crate::timings::Timings;
+
+/// What the port has found out about a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientIdentity {
+    pub(crate) address: SocketAddr,
+    pub(crate) has_verified_certificate: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Stats {
+    pub(crate) connections: ByteCount,
+    pub(crate) requests: AtomicU64,
+    pub(crate) refusals: AtomicU64,
+}
+
+pub(crate) struct Gateway {
+    home: Home,
+    pub(super) topology: TopologyWatch,
+    /// Has the TLS settings towards servers.
+    pub(super) client: Client,
+    pub(super) local_brokers: Option<Dialer>,
+    pub(super) timings: Timings,
+    pub(super) stopping: CancellationToken,
+    /// `grpcShutdownTimeSeconds`.
+    pub(super) shutdown_time: Duration,
+    pub(crate) budget: FrameBudget,
+    pub(crate) stats: Stats,
+    warned: Mutex<Option<Instant>>,
+}
+
+impl Gateway {
+    pub(crate) fn new(
+        keys: &ProxyConfig,
+        port: u16,
+        name_servers: Vec<String>,
+        local_brokers: Option<Dialer>,
+        timings: Timings,
+        stopping: CancellationToken,
+    ) -> Result<Self, TlsError> {
+        let client = Client::new(ClientConfig {
+            tls: keys.client_tls(),
+            ..ClientConfig::default()
+        })?;
+        Ok(Self {
+            home: Home {
+                set: keys.gateway_set.clone(),
+                cluster: keys.cluster_name.clone(),
+                advertised: keys.advertised_with(port),
+            },
+            topology: TopologyWatch::new(client.clone(), name_servers, timings),
+            client,
+            local_brokers,
+            timings,
+            stopping,
+            shutdown_time: Duration::from_secs(keys.grpc.shutdown_s),
+            budget: FrameBudget::new(
+                usize::try_from(keys.grpc.max_pending_bytes.0).unwrap_or(usize::MAX),
+            ),
+            stats: Stats::default(),
+            warned: Mutex::default(),
+        })
+    }
+
+    pub(crate) async fn follow_topology(self: Arc<Self>) {
+        self.stopping
+            .run_until_cancelled(self.topology.follow())
+            .await;
+    }
+
+    pub(super) fn addresses<'a>(&'a self, topology: &'a Topology) -> Addresses<'a> {
+        Addresses {
+            topology,
+            home: &self.home,
+        }
+    }
+
+    /// See [`Addresses::problem`].
+    pub(crate) fn problem(&self) -> Option<String> {
+        let topology = self.topology.last().ok()?;
+        self.addresses(&topology).problem()
+    }
+
+    pub(super) fn refuse(&self, request: Request, refusal: &Refusal, to_client: &mut FrameQueue) {
+        self.stats.refusals.fetch_add(1, Ordering::Relaxed);
+        if request.takes_refusal() {
+            to_client.push(&refusal.to_answer(request.id).to_frame());
+        }
+    }
+
+    /// Stock clients hide most remarks, so the operator needs them in the log.
+    pub(super) fn warn(&self, client: ClientIdentity, cause: &str) {
+        if is_due(&self.warned, self.timings.report) {
+            tracing::warn!(peer = %client.address, "the gateway cannot serve a client: {cause}");
+        }
+    }
+}

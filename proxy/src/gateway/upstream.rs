@@ -1,0 +1,230 @@
+//! One client's way to a broker or filter server. It connects on demand, and knows which requests are open.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use minimq_protocol::frame;
+use minimq_remoting::internal::FrameQueue;
+use tokio::time::{Sleep, sleep, timeout};
+
+use crate::gateway::addresses::{Addresses, Target};
+use crate::gateway::dial::{ClientDialer, ServerConnection};
+use crate::gateway::request::{Refusal, Request};
+
+/// As many as a broker takes from one connection.
+const MAX_OPEN_REQUESTS: usize = 65_536;
+
+enum State {
+    Disconnected,
+    Connecting(BoxFuture<'static, Result<ServerConnection, Refusal>>),
+    Connected(ServerConnection),
+    /// The connection takes no more requests, and ends when only long polls are open. New requests are held meanwhile, so that no send
+    /// overtakes an earlier one.
+    Retiring(ServerConnection, Pin<Box<Sleep>>),
+}
+
+/// Why a connection has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ended {
+    Lost,
+    Retired,
+}
+
+pub(super) struct Upstream {
+    dialer: ClientDialer,
+    target: Target,
+    state: State,
+    /// The requests that wait for a connection, and their frames.
+    held: Vec<Request>,
+    held_frames: FrameQueue,
+    /// The requests that the server has yet to answer, by opaque.
+    open: HashMap<i32, Request>,
+}
+
+impl Upstream {
+    pub(super) fn new(dialer: ClientDialer, target: Target) -> Self {
+        Self {
+            held_frames: FrameQueue::new(&dialer.gateway.budget),
+            dialer,
+            target,
+            state: State::Disconnected,
+            held: Vec::new(),
+            open: HashMap::new(),
+        }
+    }
+
+    pub(super) fn select(&mut self, connection: ServerConnection) {
+        self.target = Target::Selected(connection.address.clone());
+        self.state = State::Connected(connection);
+    }
+
+    pub(super) fn is_selected(&self) -> bool {
+        matches!(self.target, Target::Selected(_))
+    }
+
+    pub(super) fn push(&mut self, request: Request, frame: &Bytes) {
+        if let State::Connected(connection) = &mut self.state {
+            connection.stream.output.push(frame);
+            self.expect_answer(request);
+        } else {
+            self.held_frames.push(frame);
+            self.held.push(request);
+        }
+    }
+
+    fn expect_answer(&mut self, request: Request) {
+        if !request.id.oneway {
+            self.open.insert(request.id.opaque, request);
+        }
+    }
+
+    /// Without a connection, nobody waits for the response any more.
+    pub(super) fn push_response(&mut self, frame: &Bytes) {
+        if let State::Connected(connection) | State::Retiring(connection, _) = &mut self.state {
+            connection.stream.output.push(frame);
+        }
+    }
+
+    fn output(&self) -> Option<&FrameQueue> {
+        match &self.state {
+            State::Connected(connection) | State::Retiring(connection, _) => {
+                Some(&connection.stream.output)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.open.len() >= MAX_OPEN_REQUESTS
+            || self.held_frames.is_congested()
+            || self.output().is_some_and(FrameQueue::is_congested)
+    }
+
+    pub(super) fn has_written_all(&self) -> bool {
+        self.held.is_empty() && self.output().is_none_or(FrameQueue::is_empty)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.has_written_all()
+    }
+
+    /// Leaves a server that is no longer the target. While no other one is known, the connection may well be good.
+    pub(super) fn follow(&mut self, addresses: &Addresses<'_>) {
+        if let State::Connected(connection) = &self.state
+            && addresses
+                .resolve(&self.target)
+                .is_ok_and(|address| address != connection.address)
+        {
+            self.retire(self.dialer.gateway.timings.short_request);
+        }
+    }
+
+    /// Only the end of their connection takes long polls back from a server, which would otherwise still give them messages.
+    pub(super) fn end_long_polls(&mut self) {
+        if self.open.values().any(|request| request.is_long_poll()) {
+            self.retire(self.dialer.gateway.shutdown_time);
+        }
+    }
+
+    fn retire(&mut self, grace: Duration) {
+        self.state = match std::mem::replace(&mut self.state, State::Disconnected) {
+            State::Connected(connection) => State::Retiring(connection, Box::pin(sleep(grace))),
+            other => other,
+        };
+    }
+
+    /// Moves frames in both directions. After an end, the caller has to [answer the open requests](Self::refuse_open), or to reset the client.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) -> Poll<Ended> {
+        self.poll_connect(cx, to_client);
+        let (State::Connected(connection) | State::Retiring(connection, _)) = &mut self.state
+        else {
+            return Poll::Pending;
+        };
+        let _ = connection.stream.poll_flush(cx);
+        while !to_client.is_congested()
+            && let Poll::Ready(read) = connection.stream.poll_frame(cx)
+        {
+            let Ok((Ok(command), frame)) = read.map(|frame| (frame::parse(frame.clone()), frame))
+            else {
+                self.state = State::Disconnected;
+                return Poll::Ready(Ended::Lost);
+            };
+            if command.is_response() {
+                self.open.remove(&command.opaque);
+            }
+            to_client.push(&frame);
+        }
+        if let State::Retiring(connection, deadline) = &mut self.state {
+            if connection.stream.output.is_empty()
+                && self.open.values().all(|request| request.is_long_poll())
+            {
+                tokio::spawn(self.close());
+                return Poll::Ready(Ended::Retired);
+            }
+            if deadline.poll_unpin(cx).is_ready() {
+                // A former master that comes back must not get sends that the client has long since repeated.
+                connection.stream.reset_on_drop();
+                self.state = State::Disconnected;
+                return Poll::Ready(Ended::Lost);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn poll_connect(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) {
+        if matches!(self.state, State::Disconnected) && !self.held.is_empty() {
+            self.state =
+                State::Connecting(self.dialer.clone().dial_target(self.target.clone()).boxed());
+        }
+        let State::Connecting(connecting) = &mut self.state else {
+            return;
+        };
+        match connecting.poll_unpin(cx) {
+            Poll::Pending => {}
+            Poll::Ready(Ok(mut connection)) => {
+                connection.stream.output.append(&mut self.held_frames);
+                self.state = State::Connected(connection);
+                for request in std::mem::take(&mut self.held) {
+                    self.expect_answer(request);
+                }
+            }
+            Poll::Ready(Err(refusal)) => {
+                self.state = State::Disconnected;
+                self.held_frames.clear();
+                for request in std::mem::take(&mut self.held) {
+                    self.dialer.gateway.refuse(request, &refusal, to_client);
+                }
+            }
+        }
+    }
+
+    pub(super) fn refuse_open(&mut self, ended: Ended, to_client: &mut FrameQueue) {
+        let gateway = &self.dialer.gateway;
+        let refusal = match ended {
+            Ended::Lost => Refusal::unavailable(
+                "the gateway has lost its connection to the server, which may have handled the request",
+            ),
+            Ended::Retired if gateway.stopping.is_cancelled() => Refusal::stopping(),
+            Ended::Retired => Refusal::unavailable("another server has taken over: try again"),
+        };
+        for request in std::mem::take(&mut self.open).into_values() {
+            gateway.refuse(request, &refusal, to_client);
+        }
+    }
+
+    /// Lets the server read the last one-way requests.
+    pub(super) fn close(&mut self) -> impl Future<Output = ()> + use<> {
+        let state = std::mem::replace(&mut self.state, State::Disconnected);
+        let time = self.dialer.gateway.timings.short_request;
+        async move {
+            if let State::Connected(connection) | State::Retiring(connection, _) = state {
+                let _ = timeout(time, connection.stream.close()).await;
+            }
+        }
+    }
+}

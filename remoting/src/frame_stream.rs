@@ -1,0 +1,204 @@
+//! [`FrameStream`]: a connection that reads and writes whole frames without interpreting them, for a relay.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use minimq_protocol::frame::MAX_FRAME_LEN;
+use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio_util::io::poll_read_buf;
+
+use crate::budget::{Budget, Budgets};
+use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
+use crate::reader::{NoRoom, Reader};
+use crate::stream::{SocketOrPipe, Stream, set_reset_on_close};
+
+/// The memory that many streams share.
+#[derive(Debug)]
+pub struct FrameBudget(Arc<Budgets>);
+
+impl FrameBudget {
+    /// `limit` applies to unwritten bytes, and again to incomplete frames.
+    pub fn new(limit: usize) -> Self {
+        Self(Arc::new(Budgets {
+            begun: Budget::new(limit.max(MAX_FRAME_LEN)),
+            queued: Budget::new(limit),
+        }))
+    }
+
+    /// Whether the unwritten bytes have reached the limit.
+    pub fn is_full(&self) -> bool {
+        self.0.queued.is_full()
+    }
+
+    /// The bytes of both kinds.
+    pub fn used(&self) -> usize {
+        self.0.begun.used() + self.0.queued.used()
+    }
+}
+
+/// Frames that wait to be written, and count to a budget.
+pub struct FrameQueue {
+    frames: FrameBuffer,
+    budgets: Arc<Budgets>,
+}
+
+impl FrameQueue {
+    /// From this length on, the queue is congested.
+    const HIGH_WATERMARK: usize = 256 << 10;
+
+    /// An empty queue.
+    pub fn new(budget: &FrameBudget) -> Self {
+        Self {
+            frames: FrameBuffer::new(),
+            budgets: budget.0.clone(),
+        }
+    }
+
+    /// Appends an encoded frame.
+    pub fn push(&mut self, frame: &Bytes) {
+        self.budgets.queued.add(frame.len());
+        self.frames.push_encoded(frame);
+    }
+
+    /// Takes all frames of a queue with the same budget.
+    pub fn append(&mut self, other: &mut Self) {
+        debug_assert!(Arc::ptr_eq(&self.budgets, &other.budgets));
+        self.frames.append(&mut other.frames);
+    }
+
+    /// Discards all frames.
+    pub fn clear(&mut self) {
+        self.budgets.queued.give(self.frames.len());
+        self.frames.clear();
+    }
+
+    /// Whether no frame waits.
+    pub fn is_empty(&self) -> bool {
+        self.frames.is_empty()
+    }
+
+    /// Whether the source of the frames has to pause.
+    pub fn is_congested(&self) -> bool {
+        self.frames.len() >= Self::HIGH_WATERMARK
+            || !self.is_empty() && self.budgets.queued.is_full()
+    }
+}
+
+impl Drop for FrameQueue {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+/// A socket or pipe with its buffers.
+pub struct FrameStream {
+    stream: SocketOrPipe,
+    reader: Reader,
+    /// What [`FrameStream::poll_flush`] writes.
+    pub output: FrameQueue,
+    written_bytes: u64,
+}
+
+impl From<NoRoom> for io::Error {
+    fn from(NoRoom { frame_len }: NoRoom) -> Self {
+        let cause =
+            format!("too many incomplete frames leave no room for one of {frame_len} bytes");
+        Self::new(io::ErrorKind::OutOfMemory, cause)
+    }
+}
+
+impl FrameStream {
+    /// `prefix` is what has been read from the socket already.
+    ///
+    /// # Errors
+    /// The budget has no room.
+    pub fn of_socket(socket: Stream, prefix: &[u8], budget: &FrameBudget) -> io::Result<Self> {
+        let mut stream = Self::new(SocketOrPipe::Left(socket), budget);
+        stream.reader.room()?.extend_from_slice(prefix);
+        Ok(stream)
+    }
+
+    /// For a server of the same process.
+    pub fn of_pipe(pipe: DuplexStream, budget: &FrameBudget) -> Self {
+        Self::new(SocketOrPipe::Right(pipe), budget)
+    }
+
+    fn new(stream: SocketOrPipe, budget: &FrameBudget) -> Self {
+        Self {
+            stream,
+            reader: Reader::new(MAX_FRAME_LEN, budget.0.clone()),
+            output: FrameQueue::new(budget),
+            written_bytes: 0,
+        }
+    }
+
+    /// Makes the system reset the connection when the stream is dropped, or when the process dies.
+    pub fn reset_on_drop(&self) {
+        set_reset_on_close(&self.stream, true);
+    }
+
+    /// The bytes that the peer has taken so far.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
+    /// The next frame, as a slice of the read buffer. The end of the connection is an error too.
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+        loop {
+            let frame = self.reader.next_frame();
+            if let Some(frame) =
+                frame.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
+            {
+                return Poll::Ready(Ok(frame));
+            }
+            let buffer = self.reader.room()?;
+            let room = buffer.capacity() - buffer.len();
+            match poll_read_buf(Pin::new(&mut self.stream), cx, buffer)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+                Poll::Ready(read) => self.reader.filled(read, room),
+                Poll::Pending => {
+                    self.reader.rest()?;
+                    return Poll::Pending;
+                }
+            }
+        }
+    }
+
+    /// Writes the output, or discards it if the connection has failed. Reading reports the failure, after the peer's last frames.
+    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.output.is_empty() {
+            let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+            let used = self.output.frames.slices(&mut slices);
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..used])) {
+                Ok(0) | Err(_) => self.output.clear(),
+                Ok(written) => {
+                    self.output.frames.advance(written);
+                    self.output.budgets.queued.give(written);
+                    self.written_bytes += written as u64;
+                }
+            }
+        }
+        Pin::new(&mut self.stream).poll_flush(cx).map(drop)
+    }
+
+    /// Writes the output, and waits for the next frame.
+    ///
+    /// # Errors
+    /// The connection has ended, or does not carry frames.
+    pub async fn next_frame(&mut self) -> io::Result<Bytes> {
+        poll_fn(|cx| self.poll_flush(cx)).await;
+        poll_fn(|cx| self.poll_frame(cx)).await
+    }
+
+    /// Writes the output, and waits until the peer has closed too. An earlier close could become a reset, which drops unsent bytes.
+    pub async fn close(mut self) {
+        set_reset_on_close(&self.stream, false);
+        poll_fn(|cx| self.poll_flush(cx)).await;
+        let _ = self.stream.shutdown().await;
+        let _ = tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await;
+    }
+}

@@ -1,0 +1,47 @@
+//! A gateway begins each connection to a server by naming the client whose frames follow.
+
+use std::net::SocketAddr;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::internal::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
+
+use crate::address::plain;
+use crate::answers::Answers;
+use crate::connection::GatewayClient;
+use crate::service::Service;
+use crate::tls::{ClientAuth, ServerTls};
+
+/// Whether each client that completes a TLS handshake has a certificate of a trusted authority.
+pub fn verifies_clients(tls: &ServerTls) -> bool {
+    !tls.test_mode && tls.auth_client && tls.client_auth == ClientAuth::Require
+}
+
+/// Handles `INTRODUCE_CLIENT`. It needs no account, because the sender can only lose rights by it unless the service trusts its address.
+pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut Answers<'_>) {
+    let connection = answers.connection().clone();
+    let client = request.ext.get(CLIENT_FIELD).unwrap_or_default();
+    let Ok(address) = client.parse::<SocketAddr>() else {
+        return answers.refuse(
+            request.id(),
+            response::SYSTEM_ERROR,
+            "an introduction needs the client's ip:port",
+        );
+    };
+    if connection.requires_certificate() && !request.ext.contains(CERTIFIED_FIELD) {
+        let remark = "this server verifies the certificates of its clients, so the proxy must too: give it tls.server.need.client.auth=require \
+                      and tls.server.authClient=true, and connect with TLS";
+        return answers.refuse(request.id(), response::NO_PERMISSION, remark);
+    }
+    connection
+        .shared
+        .gateway_client
+        .get_or_init(|| GatewayClient {
+            address: plain(address),
+            is_believed: service.trusts_gateway(connection.peer().ip()),
+        });
+    answers.answer(
+        request.id(),
+        Command::response_to(request, response::SUCCESS),
+    );
+}
