@@ -12,7 +12,7 @@ use crate::archiver::Hold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{in_thread, runs_after};
 use crate::requests::access::watch_access;
-use crate::requests::outgoing::{AttachmentCheck, adopt_readers, send_notices};
+use crate::requests::outgoing::{AttachmentCheck, adopt_readers, keep_precompiling, send_notices};
 use crate::requests::withdrawal::enforce_withdrawals;
 use crate::retention::Tier;
 use crate::services::Broker;
@@ -31,6 +31,7 @@ impl Broker {
             Box::pin(self.registrar.clone().keep_registered()),
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(compare_attachments(self.clone(), attachment_check)),
+            Box::pin(precompile_filters(self.clone())),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(count_losses(self.clone())),
@@ -117,6 +118,11 @@ async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
         .stopping
         .run_until_cancelled(check.repeat(&broker.registration))
         .await;
+}
+
+async fn precompile_filters(broker: Arc<Broker>) {
+    let task = keep_precompiling(&broker.filter_servers, &broker.deployed);
+    broker.stopping.run_until_cancelled(task).await;
 }
 
 async fn scrub_store(broker: Arc<Broker>) {

@@ -8,6 +8,7 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use minimq_filter_engine::{CompileError, Engine, Filter, FilterHash};
+use minimq_protocol::internal::verdicts::MAX_CACHED_MODULES;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -16,8 +17,7 @@ pub(crate) type Compiled = Result<Arc<Filter>, CompileError>;
 
 /// Modules of this size have a thread of their own. They take seconds, for which smaller ones should not wait.
 const LARGE_MODULE: usize = 512 << 10;
-/// Limits of the results that are kept: their number, and the bytes of their modules.
-const MAX_RECENT: usize = 64;
+/// Maximum total size of the modules whose results are kept.
 const MAX_RECENT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ struct Compilations {
 impl Compilations {
     fn keep(&mut self, hash: FilterHash, compiled: Compiled) {
         self.recent.push_back((hash, compiled));
-        while self.recent.len() > MAX_RECENT || self.recent_bytes() > MAX_RECENT_BYTES {
+        while self.recent.len() > MAX_CACHED_MODULES || self.recent_bytes() > MAX_RECENT_BYTES {
             self.recent.pop_front();
         }
     }
@@ -196,7 +196,7 @@ mod tests {
     async fn an_unused_module_stays_compiled_until_newer_ones_displace_it() {
         let compiler = compiler();
         let numbered = |number| submit(&compiler, &format!("i32.const {number}"));
-        for number in 0..=MAX_RECENT {
+        for number in 0..=MAX_CACHED_MODULES {
             numbered(number).land().await.unwrap();
         }
         assert!(matches!(numbered(1), Flight::Landed(Ok(_))));

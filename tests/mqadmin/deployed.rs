@@ -1,10 +1,9 @@
 //! Filters that are deployed by name: what groups get through them, and the commands.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 
 use minimq::{Cluster, Role};
-use minimq_client::{MessageQueue, Outcome, StartFrom};
+use minimq_client::MessageQueue;
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::request;
@@ -165,37 +164,6 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
     lab.ok("filterAttach f -g fail -t T --on-error drop");
     assert_eq!(scene.gets(0, "fail", 5), [0, 4]);
     assert!(!scene.diagnosis().contains("filter failing"));
-}
-
-#[test]
-fn retries_are_judged_by_the_filter_of_their_topic() {
-    let scene = Scene::start(Cluster::builder());
-    scene.lab.topic("U", 1);
-    let attempts = Arc::new(Mutex::new(0));
-    let counted = attempts.clone();
-    let consumer = scene
-        .client
-        .push_consumer("G")
-        .subscribe("T", "*")
-        .subscribe("U", "*");
-    let consumer = consumer
-        .start_from(StartFrom::Beginning)
-        .run(move |message| {
-            *counted.lock().unwrap() += 1;
-            std::future::ready([Outcome::Retry, Outcome::Done][message.attempts().min(1) as usize])
-        });
-    let consumer = scene.runtime.block_on(consumer).unwrap();
-    for number in 1..5 {
-        scene.send(A, [number]);
-        scene.send(("U", "broker-a"), [number + 10]);
-    }
-    WAIT.until("all retries", || *attempts.lock().unwrap() >= 16);
-    scene.runtime.block_on(consumer.shutdown());
-    scene.deploy("f", DIVISIBLE);
-    scene.lab.ok("filterAttach f -g G -t T --param by=2");
-    let (mut numbers, refusal) = scene.pull(scene.lab.broker(0), ("G", "%RETRY%G"), 8);
-    numbers.sort();
-    assert_eq!((numbers, refusal), (vec![2, 4, 11, 12, 13, 14], None));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,6 +22,7 @@ mod drift;
 mod effect;
 mod escaping;
 mod figures;
+mod filter_changes;
 mod filter_scene;
 pub(crate) mod filters;
 mod finding;

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::filter_scene::Scene;
 use super::support::{Lab, Run, WAIT, finish, rows, tool};
 
 /// Runs the tool with this text on standard input.
@@ -354,4 +355,32 @@ fn lines_of_an_open_pipe_are_sent_at_once_and_counted_after_a_signal() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(4), "{output:?}");
     assert!(output.stdout.starts_with(b"2 messages sent"), "{output:?}");
+}
+
+#[test]
+fn json_of_several_lines_is_cut_only_on_request() {
+    let scene = Scene::start(minimq::Cluster::builder());
+    let lab = &scene.lab;
+    let sent = |options: &str, input: &str| {
+        let run = with_input(lab, &format!("topic produce T -o json {options}"), input);
+        assert_eq!(run.status, 0, "{run:?}");
+        serde_json::from_str::<Value>(&run.out).unwrap()["sent"].clone()
+    };
+    let indented = "{\n  \"id\": 17\n}\n";
+    for input in [
+        indented,
+        "\u{feff}\r\n[\r\n\t{\"id\": 17}\r\n]",
+        "[{\n  \"id\": 17\n}]",
+        "{\"id\": 17,\n \"total\": 250}",
+    ] {
+        let run = with_input(lab, "topic produce T --file -", input);
+        assert!(
+            run.status == 1 && run.err.contains("--each file"),
+            "{run:?}"
+        );
+    }
+    assert_eq!(sent("--each file", indented), 1);
+    assert_eq!(sent("--each line", indented), 3);
+    assert_eq!(sent("", "[INFO] up\n{\"cut\": 1\n{\"id\": 17}\n{"), 4);
+    lab.stored("T", 8);
 }

@@ -348,6 +348,18 @@ async fn an_expression_chooses_the_messages_by_their_plain_or_compressed_bodies(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_newer_filter_does_not_drop_a_message_that_was_received() {
+    let (lab, sdk) = start(cluster().filter_servers(1)).await;
+    lab.topic("T", 1);
+    sdk.send(message("T", r#"{"total":250}"#)).await;
+    let request = receive_request("G", "T");
+    let first = sdk.receive(&request, 1).await.remove(0);
+    lab.ok("filter attach -g G -t T --where $.total>1000");
+    is_ok(&sdk.change("G", &first, 0).await);
+    assert_eq!(attempt(&sdk.receive(&request, 1).await[0]), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_cannot_be_unpacked_becomes_a_dead_letter_with_the_reason() {
     let (lab, sdk) = start(cluster()).await;
     lab.topic("T", 1);

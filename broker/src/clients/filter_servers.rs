@@ -1,5 +1,6 @@
 //! The table of filter servers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_common::acl::internal::{Right, Rights};
@@ -23,6 +24,8 @@ struct Entry {
     runs_deployed: bool,
     /// When it has last failed to answer.
     failed: Option<Instant>,
+    /// The hashes of the modules that it has compiled or refused.
+    finished_modules: BTreeSet<String>,
 }
 
 /// The filter servers, one for each connection, in the order of their registration.
@@ -79,6 +82,41 @@ impl FilterServerRegistry {
         }
     }
 
+    /// Records whether a server has finished compiling the module with this hash.
+    pub(crate) fn set_finished(&self, server: &Connection, hash: &str, is_finished: bool) {
+        let mut entries = self.entries.lock();
+        let Some(entry) = entries
+            .iter_mut()
+            .find(|entry| entry.connection.id() == server.id())
+        else {
+            return;
+        };
+        if is_finished {
+            entry.finished_modules.insert(hash.to_owned());
+        } else {
+            entry.finished_modules.remove(hash);
+        }
+    }
+
+    /// Forgets all other modules, which may drop out of the servers' caches.
+    pub(crate) fn retain_modules(&self, hashes: &[String]) {
+        for entry in self.entries.lock().iter_mut() {
+            entry.finished_modules.retain(|hash| hashes.contains(hash));
+        }
+    }
+
+    /// The servers that have yet to compile one of these modules.
+    pub(crate) fn runners_lacking(&self, hashes: &[String]) -> Vec<Connection> {
+        let entries = self.entries.lock();
+        let lacking = entries.iter().filter(|entry| {
+            entry.runs_deployed
+                && hashes
+                    .iter()
+                    .any(|hash| !entry.finished_modules.contains(hash))
+        });
+        lacking.map(|entry| entry.connection.clone()).collect()
+    }
+
     /// Adds or refreshes the entry of a connection, which keeps its first address. Returns whether the list has
     /// changed.
     pub(crate) fn register(
@@ -107,6 +145,7 @@ impl FilterServerRegistry {
             seen: Instant::now(),
             runs_deployed,
             failed: None,
+            finished_modules: BTreeSet::new(),
         });
         Ok(true)
     }

@@ -15,7 +15,7 @@ use crate::consume::filters::Filters;
 use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
-use super::outgoing::HIDDEN_ATTACHMENTS;
+use super::outgoing::{HIDDEN_ATTACHMENTS, compiling_modules};
 use super::settings::SettingChange;
 
 /// Codes 31030 to 31033.
@@ -93,6 +93,10 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut all = broker.deployed.to_body();
     // Tools number a new version by this list.
     all.versions.extend(broker.catalog.missing_modules());
+    let compiling = compiling_modules(&broker.filter_servers, &broker.deployed);
+    for attached in &mut all.attached {
+        attached.compiling = compiling.contains(&attached.attachment.hash);
+    }
     let total = all.attached.len();
     let mut body = visible(all, rights);
     let mut answer = success(request);

@@ -414,7 +414,7 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
         .collect()
 }
 
-pub(super) const ATTACHMENTS: &[Column<Attachment>] = &[
+const ATTACHMENTS: &[Column<Attachment>] = &[
     ("#Group", "group", |one| same(&*one.sums.attachment.group)),
     ("#Topic", "topic", |one| same(&*one.sums.attachment.topic)),
     ("#Filter", "", |one| same(one.sums.attachment.filter())),
@@ -437,9 +437,24 @@ pub(super) const ATTACHMENTS: &[Column<Attachment>] = &[
             parameters_text(&one.sums.attachment),
         )
     }),
+    ("", "compiling", |one| same(one.sums.compiling)),
     ("", "failures", |one| same(notes_json(&one.sums.failures))),
     ("", "log", |one| same(notes_json(&one.sums.log))),
 ];
+
+/// The table, and a line for each module that is not compiled yet.
+pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
+    let compiling = rows.iter().filter(|row| row.sums.compiling).map(|row| {
+        let attachment = &row.sums.attachment;
+        format!(
+            "A filter server is still compiling {}. Until it is done, group {} waits for messages of {}.",
+            attachment.filter(), attachment.group, attachment.topic
+        )
+    });
+    Report::default()
+        .columns(rows, ATTACHMENTS)
+        .lines(compiling)
+}
 
 async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
@@ -460,7 +475,7 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
             row.add_notes(cx, &all).await?;
         }
     }
-    let mut report = Report::default().columns(&rows, ATTACHMENTS);
+    let mut report = attachments_table(&rows);
     for Attachment { sums, brokers } in &rows {
         if brokers.len() < all.brokers.len() {
             let FilterAttachment { group, topic, .. } = &sums.attachment;

@@ -5,6 +5,7 @@ use std::io::{BufRead, Cursor, Read};
 use minimq_client::Message;
 use minimq_common::user_text;
 use minimq_protocol::crc::body_crc;
+use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
 use minimq_protocol::timer::is_timer_property;
@@ -49,6 +50,7 @@ const ALSO_RESERVED: &[&str] = &[
     name::TRANSACTION_CHECK_TIMES,
     name::INNER_MULTI_DISPATCH,
     name::TRANSACTION_ID,
+    FILTER_FAILED_AT,
 ];
 
 /// Whether clients or brokers set a property themselves.

@@ -71,7 +71,7 @@ fn source(args: &SendArgs) -> Result<Source, Failure> {
     if words.is_empty() {
         return Ok(Source::File {
             path: args.file.as_deref().unwrap_or("-").to_owned(),
-            framing: args.each.unwrap_or(Framing::Line),
+            framing: args.each,
         });
     }
     if args.file.is_some() {

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use minimq_client::Message;
 use minimq_protocol::internal::dedup::DEDUP_ID;
+use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 
 use super::import::Original;
@@ -20,6 +21,7 @@ pub(super) const CHUNK: usize = 256;
 /// Largest message read from a file as a whole, bytes.
 const MAX_BODY: u64 = 64 << 20;
 
+type NumberedLine = Result<(u64, Vec<u8>), Failure>;
 type Read = Result<(Message, Original), Failure>;
 /// A failure is the last item.
 pub(super) type Messages = mpsc::Receiver<Read>;
@@ -34,7 +36,11 @@ pub(super) enum Framing {
 
 pub(super) enum Source {
     Words(Vec<String>),
-    File { path: String, framing: Framing },
+    File {
+        path: String,
+        /// `None`: lines, unless that would cut a JSON value apart.
+        framing: Option<Framing>,
+    },
 }
 
 /// What every message gets.
@@ -130,22 +136,56 @@ impl Input {
             }
             Source::File {
                 path,
-                framing: Framing::File,
+                framing: Some(Framing::File),
             } => Box::new(iter::once(plain(read_whole(path, MAX_BODY)?))),
-            Source::File { path, framing } => {
-                let mut lines = Lines::open(path)?;
-                let lines = iter::from_fn(move || lines.next().transpose());
-                Box::new(lines.map(move |line| {
-                    let (number, line) = line?;
-                    if *framing == Framing::Line {
-                        return plain(line);
-                    }
-                    let described = Described::read(&line)
-                        .map_err(|why| Failure::Usage(format!("line {number}: {why}")))?;
-                    let original = described.original.clone();
-                    Ok((described.message(topic), original))
-                }))
-            }
+            Source::File {
+                path,
+                framing: Some(Framing::Line),
+            } => Box::new(lines_of(path)?.map(move |line| plain(line?.1))),
+            Source::File {
+                path,
+                framing: Some(Framing::Json),
+            } => Box::new(lines_of(path)?.map(move |line| -> Read {
+                let (number, line) = line?;
+                let described = Described::read(&line)
+                    .map_err(|why| Failure::Usage(format!("line {number}: {why}")))?;
+                let original = described.original.clone();
+                Ok((described.message(topic), original))
+            })),
+            Source::File {
+                path,
+                framing: None,
+            } => Box::new(refuse_cut_json(lines_of(path)?).map(move |line| plain(line?.1))),
         })
     }
+}
+
+fn lines_of(path: &str) -> Result<impl Iterator<Item = NumberedLine>, Failure> {
+    let mut lines = Lines::open(path)?;
+    Ok(iter::from_fn(move || lines.next().transpose()))
+}
+
+/// Fails at a line that opens a JSON object or array which the next line continues. No other line waits for the next one.
+fn refuse_cut_json(
+    lines: impl Iterator<Item = NumberedLine>,
+) -> impl Iterator<Item = NumberedLine> {
+    let json_error = |text: &[u8]| serde_json::from_slice::<IgnoredAny>(text).err();
+    let mut lines = lines.peekable();
+    iter::from_fn(move || {
+        let read = lines.next()?;
+        if let Ok((number, line)) = &read
+            && matches!(line.trim_ascii_start(), [b'{' | b'[', ..])
+            && json_error(line).is_some_and(|error| error.is_eof())
+            && let Some(Ok((_, next))) = lines.peek()
+            && json_error(&[line.as_slice(), next.as_slice()].join(&b'\n'))
+                .is_none_or(|error| error.is_eof())
+        {
+            return Some(Err(Failure::Usage(format!(
+                "line {number} begins JSON that spans several lines, and each line would become a message. For one message, add \
+                 --each file. For one message per value, pipe the input through `jq -c .`, or a list through `jq -c '.[]'`. \
+                 To send the lines as they are, add --each line"
+            ))));
+        }
+        Some(read)
+    })
 }

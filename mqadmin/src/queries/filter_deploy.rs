@@ -91,6 +91,7 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
                     brokers: Vec::new(),
                 }
             });
+            sums.compiling |= attached.compiling;
             sums.kept += attached.kept;
             sums.dropped += attached.dropped;
             sums.failed += attached.failed;

@@ -112,6 +112,8 @@ body! {
     pub struct AttachedFilter: Standard {
         /// The attachment.
         attachment: FilterAttachment = "attachment";
+        /// Whether a filter server of the broker has yet to compile the module.
+        compiling: bool = "compiling";
         /// Messages that the filter dropped.
         dropped: i64 = "dropped";
         /// How often the filter failed on a message.

@@ -23,6 +23,13 @@ pub const FAILURE: &str = "failure";
 /// The response code for loading, deploying or attaching a module that is still being compiled. Repeat the request.
 pub const STILL_COMPILING: i32 = 31011;
 
+/// How many modules a filter server keeps compiled, besides those in use.
+pub const MAX_CACHED_MODULES: usize = 64;
+
+/// A property of a dead letter that the error policy of a filter has made. Its value is the letter's number of attempts. Later copies
+/// inherit the property, so a copy with another number has been with a handler since.
+pub const FILTER_FAILED_AT: &str = "FILTER_FAILED_AT_ATTEMPT";
+
 /// Appends the record of a message, with an empty body.
 pub fn append_without_body(message: &MessageView, out: &mut Vec<u8>) {
     let raw = message.raw();

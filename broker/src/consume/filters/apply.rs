@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::Attempts;
+use crate::log::records::first_topic;
 use crate::state::{Attached, OnError, note};
 
 use super::late_calls::CallOutcome;
@@ -47,11 +48,20 @@ impl From<NoVerdict> for Refusal {
     }
 }
 
-/// The topic whose attachment applies to a message.
-fn topic_of(message: &MessageView) -> &str {
-    let is_retry = message.topic().starts_with(name::RETRY_PREFIX);
-    let first = is_retry.then(|| message.properties().get(property::RETRY_TOPIC));
-    first.flatten().unwrap_or(message.topic())
+/// The topic whose attachment decides whether a group gets a message. `None`: it is a retry or a replayed dead letter that a handler
+/// of the group has had. The handler may have done half of its work, so no filter may drop the message.
+fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> {
+    let topic = message.topic();
+    if !topic.starts_with(name::RETRY_PREFIX) {
+        return Some(topic);
+    }
+    let properties = message.properties();
+    let failed_at = properties
+        .get(FILTER_FAILED_AT)
+        .and_then(|attempt| attempt.parse().ok());
+    let is_undecided =
+        failed_at == Some(message.reconsume_times()) || topic != name::retry_topic(group);
+    is_undecided.then(|| first_topic(properties, topic))
 }
 
 fn refusal_of(attachment: &FilterAttachment, why: &str) -> Refusal {
@@ -141,11 +151,17 @@ impl Filters {
         max_kept: usize,
         deadline: Instant,
     ) -> Option<CallOutcome> {
-        let topic = topic_of(&messages[first]);
+        let topic = deciding_topic(group, &messages[first]);
         let count = messages[first..]
             .iter()
-            .take_while(|message| topic_of(message) == topic)
+            .take_while(|message| deciding_topic(group, message) == topic)
             .count();
+        let Some(topic) = topic else {
+            return Some(CallOutcome {
+                verdicts: vec![true; count],
+                error: None,
+            });
+        };
         let missing = self
             .missing
             .explain(|missing| missing.group == group && missing.topic == topic);
@@ -327,8 +343,7 @@ impl Filters {
         let message = message.clone();
         let stored = in_thread(move || {
             let place = (message.topic(), message.queue_id(), message.queue_offset());
-            let attempts = message.reconsume_times().saturating_add(1);
-            retries.dead_letter(&group, place, Attempts::Exhausted(attempts), &why)
+            retries.dead_letter(&group, place, Attempts::FilterFailed, &why)
         });
         let change = stored.await??;
         change.wait(&self.log).await

@@ -210,7 +210,7 @@ impl Filters {
         let names = name::check_group(group).and_then(|()| name::check_topic(topic));
         names.map_err(|error| Refusal::error(error.to_string()))?;
         refuse_if(topic.starts_with(name::RETRY_PREFIX), || {
-            "attach the filter to the topic itself: it also applies to the retries".to_owned()
+            "attach the filter to the topic itself: retries are not filtered again".to_owned()
         })?;
         refuse_if(
             name::is_system_group(group)

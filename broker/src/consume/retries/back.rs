@@ -3,6 +3,7 @@
 use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::code::response;
 use minimq_protocol::header::with_error;
+use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_protocol::refusal::RefusalKind;
@@ -44,8 +45,25 @@ pub(crate) struct SendBack<'s> {
 pub(crate) enum Attempts {
     AsBefore,
     OneMore,
-    /// The broker has given up on it. Its dead letter names its origin, as in 5.x.
+    /// The group has received the message so often, and not acknowledged it.
     Exhausted(i32),
+    /// One more, in which the group's filter has failed. No handler has had the message.
+    FilterFailed,
+}
+
+impl Attempts {
+    /// Whether the broker itself has given up on the message. Its dead letter then names its origin, as in 5.x.
+    pub(super) fn is_given_up(self) -> bool {
+        matches!(self, Self::Exhausted(_) | Self::FilterFailed)
+    }
+
+    fn count(self, message: &MessageView) -> i32 {
+        match self {
+            Self::AsBefore => message.reconsume_times(),
+            Self::OneMore | Self::FilterFailed => message.reconsume_times().saturating_add(1),
+            Self::Exhausted(attempts) => attempts,
+        }
+    }
 }
 
 impl Retries {
@@ -53,7 +71,9 @@ impl Retries {
         let attempts = request.attempts;
         let durability = match attempts {
             // Its queue must not stop while the master takes messages.
-            Attempts::Exhausted(_) => self.log.begin_change().allow_without_slave(),
+            Attempts::Exhausted(_) | Attempts::FilterFailed => {
+                self.log.begin_change().allow_without_slave()
+            }
             Attempts::AsBefore | Attempts::OneMore => self.log.begin_change(),
         };
         let config = self.config.to_arc();
@@ -78,8 +98,7 @@ impl Retries {
             )));
         }
         // The message waits until its letter is stored, and that needs no retry topic.
-        let is_exhausted = matches!(attempts, Attempts::Exhausted(_));
-        if settings.retry_queue_nums <= 0 && !is_exhausted {
+        if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
                 offset = request.offset,
@@ -123,7 +142,7 @@ impl Retries {
             READ_WRITE,
             flag,
         )?;
-        if !perm::is_writable(topic.perm) && !is_exhausted {
+        if !perm::is_writable(topic.perm) && !attempts.is_given_up() {
             return Err(forbidden(format!("topic[{retry_topic}]")));
         }
         if !is_last_attempt
@@ -226,7 +245,11 @@ impl Redelivery<'_> {
         let topic = self.message.topic();
         match self.attempts {
             // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
-            Attempts::Exhausted(_) if !topic.starts_with(name::RETRY_PREFIX) => topic,
+            Attempts::Exhausted(_) | Attempts::FilterFailed
+                if !topic.starts_with(name::RETRY_PREFIX) =>
+            {
+                topic
+            }
             _ if is_topic_of_group(topic) => first_topic(self.message.properties(), topic),
             // The rights on the copy follow this name, so the producer must not choose it.
             _ => topic,
@@ -240,6 +263,7 @@ impl Redelivery<'_> {
             .to_string();
         let offset_id = self.message.message_id().to_string();
         let queue_id = self.queue_id.to_string();
+        let attempts = self.attempts.count(self.message).to_string();
         let mut added = vec![
             (property::RETRY_TOPIC, self.first_topic()),
             (
@@ -248,12 +272,15 @@ impl Redelivery<'_> {
             ),
             (property::DELAY, &level),
         ];
-        if matches!(self.attempts, Attempts::Exhausted(_)) {
+        if self.attempts.is_given_up() {
             added.push(("DLQ_ORIGIN_TOPIC", self.first_topic()));
             added.push((
                 "DLQ_ORIGIN_MESSAGE_ID",
                 self.message.unique_key().unwrap_or(&offset_id),
             ));
+        }
+        if matches!(self.attempts, Attempts::FilterFailed) {
+            added.push((FILTER_FAILED_AT, &attempts));
         }
         if self.level > 0 {
             added.push((property::REAL_TOPIC, self.target));
@@ -276,11 +303,7 @@ impl Redelivery<'_> {
             None => (self.target, self.queue_id),
         };
         AppendMessage {
-            reconsume_times: match self.attempts {
-                Attempts::AsBefore => self.message.reconsume_times(),
-                Attempts::OneMore => self.message.reconsume_times().saturating_add(1),
-                Attempts::Exhausted(attempts) => attempts,
-            },
+            reconsume_times: self.attempts.count(self.message),
             ..copy_of(
                 self.message,
                 topic,

@@ -171,7 +171,7 @@ impl Retries {
         attempts: Attempts,
         why: &str,
     ) -> Result<PendingChange, Refusal> {
-        if !matches!(attempts, Attempts::Exhausted(_)) {
+        if !attempts.is_given_up() {
             self.refuse_without_retry_queues(group)?;
         }
         self.send_back(&SendBack {

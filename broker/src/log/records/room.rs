@@ -1,5 +1,6 @@
 //! The room that a record has for properties, and what a dead letter does without if it has too little.
 
+use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN};
 use minimq_protocol::name::MAX_TOPIC_LEN;
 use minimq_protocol::properties::{
@@ -13,7 +14,7 @@ const IPV6_EXTRA: usize = 2 * 12;
 const MAX_OVERHEAD: usize = MIN_RECORD_LEN + IPV6_EXTRA + MAX_TOPIC_LEN + BLANK_LEN;
 
 /// What brokers and consumers add on a message's way to a dead letter, the least needed first.
-const ADDED: [&str; 21] = [
+const ADDED: [&str; 22] = [
     property::LAST_ERROR,
     property::CONSUME_START_TIME,
     property::MIN_OFFSET,
@@ -31,6 +32,7 @@ const ADDED: [&str; 21] = [
     property::DELAY,
     "DLQ_ORIGIN_MESSAGE_ID",
     "DLQ_ORIGIN_TOPIC",
+    FILTER_FAILED_AT,
     property::ORIGIN_MESSAGE_ID,
     property::CLUSTER,
     // The rights on the letter depend on these.

@@ -84,7 +84,7 @@ impl FilterRunner for ConnectedFilterServers {
         let servers = self.filter_servers.runners();
         let loads = servers
             .iter()
-            .map(|server| load(server, attachment, module));
+            .map(|server| load(&self.filter_servers, server, attachment, module));
         let answers =
             tokio::runtime::Handle::current().block_on(futures_util::future::join_all(loads));
         if let Some(refused) = answers
@@ -138,7 +138,7 @@ impl ConnectedFilterServers {
         let mut why = NO_SERVER.to_owned();
         while begun.elapsed() < WAIT && !self.stopping.is_cancelled() {
             if let Some(server) = self.filter_servers.runner(turn) {
-                match ask_at(&server, attached, &request).await {
+                match ask_at(&self.filter_servers, &server, attached, &request).await {
                     // Another request has left it compiling, or attachments that followed each other quickly have displaced it.
                     Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
                         why = "the filter server has not loaded it yet".to_owned()
@@ -176,6 +176,7 @@ fn records_for(attached: &Attached, messages: &[MessageView]) -> Vec<u8> {
 }
 
 async fn ask_at(
+    registry: &FilterServerRegistry,
     server: &Connection,
     attached: &Attached,
     request: &Command,
@@ -195,7 +196,13 @@ async fn ask_at(
     if answer.code != response::QUERY_NOT_FOUND {
         return Ok(answer);
     }
-    let loaded = load(server, Some(&attached.attachment), &attached.module).await?;
+    let loaded = load(
+        registry,
+        server,
+        Some(&attached.attachment),
+        &attached.module,
+    )
+    .await?;
     drop(turn);
     match loaded.code {
         response::SUCCESS => server.call(request.clone(), EVALUATION_TIME).await,
@@ -203,7 +210,9 @@ async fn ask_at(
     }
 }
 
-async fn load(
+/// Has a server compile a module, and start it for an attachment if there is one.
+pub(super) async fn load(
+    registry: &FilterServerRegistry,
     server: &Connection,
     attachment: Option<&FilterAttachment>,
     module: &Bytes,
@@ -215,6 +224,9 @@ async fn load(
     };
     let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
     let answer = server.call(request, LOAD_TIME).await?;
+    if let Some(attachment) = attachment {
+        registry.set_finished(server, &attachment.hash, answer.code != STILL_COMPILING);
+    }
     // An older filter server complains that the module is empty.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()

@@ -7,6 +7,7 @@ mod group_settings;
 mod name_servers;
 mod notices;
 mod peers;
+mod precompile;
 mod producers;
 mod readers;
 
@@ -16,5 +17,6 @@ pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;
 pub(crate) use peers::RemotePeers;
 pub(super) use peers::{FROM_SLAVE, GREETING, HIDDEN_ATTACHMENTS, HIDDEN_OFFSETS, TOPIC_LIST};
+pub(crate) use precompile::{compiling_modules, keep_precompiling};
 pub(crate) use producers::ConnectedProducers;
 pub(crate) use readers::adopt_readers;

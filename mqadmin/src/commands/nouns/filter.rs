@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Noun, Verb};
 use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::filter_deploy::{ATTACHMENTS, versions_table};
+use crate::commands::filter_deploy::{attachments_table, versions_table};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::filter_deploy::{attachments, missed, versions};
@@ -53,9 +53,6 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     }
     Ok(Report::new(json!({ "filter": name }))
         .section("versions", versions_table(&versions))
-        .section(
-            "attachments",
-            Report::default().columns(&attachments, ATTACHMENTS),
-        )
+        .section("attachments", attachments_table(&attachments))
         .missing(missed(&all.missed)))
 }

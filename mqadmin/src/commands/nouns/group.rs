@@ -9,7 +9,7 @@ use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, description, optional_cluster};
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::filter_deploy::ATTACHMENTS;
+use crate::commands::filter_deploy::attachments_table;
 use crate::commands::offsets;
 use crate::commands::progress::{ConsumerProgressArgs, progress};
 use crate::context::Context;
@@ -315,7 +315,7 @@ async fn members(cx: &Context, group: &str) -> Outcome {
 async fn filters(cx: &Context, group: &str) -> Outcome {
     Ok(match &attachments_of(cx, group).await?[..] {
         [] => Report::new(json!([])),
-        attached => Report::default().columns(attached, ATTACHMENTS),
+        attached => attachments_table(attached),
     })
 }
 

@@ -92,7 +92,14 @@ impl Search<'_> {
         if i64::from(run.attempts) >= self.terms.max_attempts.max(1) {
             self.make_dead_letters(id, &mut messages, run);
         }
-        for (message, verdict) in self.filtered(id, messages, count).await? {
+        // A handler may have done half of its work on a message, so a newer filter must not drop it.
+        let was_handed_out = run.taken_ms != 0;
+        let verdicts = if was_handed_out {
+            self.with_verdicts(id, messages, vec![true; count])
+        } else {
+            self.filtered(id, messages, count).await?
+        };
+        for (message, verdict) in verdicts {
             let offsets = message.queue_offset()..message.queue_offset() + 1;
             match verdict {
                 Verdict::Kept => self.choose(id, message, run.attempts, run.key),

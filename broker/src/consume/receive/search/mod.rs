@@ -211,15 +211,25 @@ impl<'w> Search<'w> {
             kept = worker.settle_during(call).await?;
             self.is_out_of_time |= kept.is_empty() && !own.is_empty();
         }
+        Ok(self.with_verdicts(id, messages, kept))
+    }
+
+    /// `kept` says for the first messages of this worker's topic whether the group gets them.
+    fn with_verdicts(
+        &self,
+        id: QueueRef,
+        messages: Vec<MessageView>,
+        kept: Vec<bool>,
+    ) -> Vec<(MessageView, Verdict)> {
         let mut kept = kept.into_iter();
         let filtered = messages.into_iter().map_while(|message| {
-            let verdict = match worker.parking(id, &message) {
+            let verdict = match self.worker.parking(id, &message) {
                 Some(topic) => Verdict::Parked(topic),
                 None if kept.next()? => Verdict::Kept,
                 None => Verdict::Dropped,
             };
             Some((message, verdict))
         });
-        Ok(filtered.collect())
+        filtered.collect()
     }
 }

@@ -1,0 +1,105 @@
+//! Has filter servers compile deployed modules before a group needs them. A large module takes up to minutes, for which its group
+//! would otherwise wait after a failover or a restart.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::code::response;
+use minimq_protocol::internal::verdicts::{MAX_CACHED_MODULES, STILL_COMPILING};
+use minimq_remoting::Connection;
+
+use crate::clients::FilterServerRegistry;
+use crate::state::Deployed;
+
+use super::filter_servers::load;
+
+/// Interval between checks for new modules and new filter servers.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs on masters and slaves alike, and never returns.
+pub(crate) async fn keep_precompiling(registry: &FilterServerRegistry, deployed: &Deployed) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let hashes = needed_modules(deployed);
+        registry.retain_modules(&hashes);
+        let servers = registry.runners_lacking(&hashes);
+        join_all(
+            servers
+                .iter()
+                .map(|server| precompile(registry, server, deployed, &hashes)),
+        )
+        .await;
+    }
+}
+
+/// The hashes of the modules that a filter server is compiling, or will compile next.
+pub(crate) fn compiling_modules(
+    registry: &FilterServerRegistry,
+    deployed: &Deployed,
+) -> Vec<String> {
+    let mut hashes = needed_modules(deployed);
+    hashes.retain(|hash| !registry.runners_lacking(slice::from_ref(hash)).is_empty());
+    hashes
+}
+
+/// The hashes of the attached modules, and then of each filter's newest one, which is likely to be attached next. If a server cannot
+/// cache them all, small ones are left out, since they compile quickly.
+fn needed_modules(deployed: &Deployed) -> Vec<String> {
+    let all_attached = deployed.all_attached();
+    let attached = BTreeSet::from_iter(
+        all_attached
+            .iter()
+            .map(|attached| &attached.attachment.hash),
+    );
+    let versions = deployed.versions();
+    let mut newest = BTreeMap::new();
+    for version in versions.iter().rev() {
+        newest.entry(&version.name).or_insert(version);
+    }
+    let in_use = versions
+        .iter()
+        .filter(|version| attached.contains(&version.hash));
+    let mut needed = Vec::from_iter(in_use.chain(newest.into_values()));
+    needed.sort_by_key(|&version| {
+        (
+            !attached.contains(&version.hash),
+            Reverse(version.size),
+            &version.hash,
+        )
+    });
+    needed.dedup_by(|next, previous| next.hash == previous.hash);
+    needed.truncate(MAX_CACHED_MODULES);
+    Vec::from_iter(needed.iter().map(|version| version.hash.clone()))
+}
+
+/// Sends one module at a time, up to the first that takes long. The compiled ones are sent too, because the server evicts the least
+/// recently loaded module, and that must not be a needed one.
+async fn precompile(
+    registry: &FilterServerRegistry,
+    server: &Connection,
+    deployed: &Deployed,
+    hashes: &[String],
+) {
+    for hash in hashes {
+        let Some(module) = deployed.module(hash) else {
+            continue;
+        };
+        let Ok(answer) = load(registry, server, None, &module).await else {
+            return;
+        };
+        registry.set_finished(server, hash, answer.code != STILL_COMPILING);
+        match answer.code {
+            response::SUCCESS => {}
+            STILL_COMPILING => return,
+            _ => tracing::warn!(
+                hash,
+                server = %server.peer(),
+                reason = answer.remark(),
+                "a filter server refuses a deployed module"
+            ),
+        }
+    }
+}
