@@ -22,6 +22,7 @@ use crate::waiting::fits;
 use super::Retries;
 
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
+const NO_DELAY: i32 = 0;
 
 /// A message that a group is to get again.
 pub(crate) struct SendBack<'s> {
@@ -76,7 +77,6 @@ impl Retries {
             }
             Attempts::AsBefore | Attempts::OneMore => self.log.begin_change(),
         };
-        let config = self.config.to_arc();
         let group = request.group;
         let settings = self
             .metadata
@@ -89,7 +89,7 @@ impl Retries {
             )
         };
         // A consumer that is refused sends its copy to another broker. Replays and the broker's own letters have no such way.
-        if !perm::is_writable(config.broker.broker_permission)
+        if !perm::is_writable(self.config.get().broker.broker_permission)
             && matches!(attempts, Attempts::OneMore)
         {
             return Err(forbidden(format!(
@@ -123,10 +123,6 @@ impl Retries {
             .max_reconsume_times
             .unwrap_or(settings.retry_max_times);
         let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
-        let level = match request.delay_level {
-            0 => message.reconsume_times().saturating_add(3),
-            level => level,
-        };
         // After any answer but 0, clients send the message to the retry topic themselves. A copy here would be a second one.
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
@@ -154,50 +150,34 @@ impl Retries {
                 "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
             )));
         }
-        let mut copy = Redelivery {
-            message: &message,
-            target: &retry_topic,
-            queue_id: if is_last_attempt {
-                0
-            } else {
-                self.metadata.any_queue(&topic)
-            },
-            level,
-            attempts,
-            error: request.error,
+        let destination = if is_last_attempt {
+            Destination::DeadLetter
+        } else {
+            Destination::Retry {
+                queue_id: self.metadata.any_queue(&topic),
+                level: match request.delay_level {
+                    0 => message.reconsume_times().saturating_add(3),
+                    level => level,
+                },
+            }
         };
-        let lacks_room = !is_last_attempt
-            && copy.properties(self).as_str().len()
-                > room_for_properties(&self.store, message.body());
-        let is_replay = matches!(attempts, Attempts::AsBefore);
-        let dead = is_last_attempt || lacks_room && !is_replay;
-        if dead || lacks_room {
-            // A delay takes further properties.
-            copy.level = 0;
-        }
-        let dlq_topic = name::dlq_topic(group);
-        if dead {
-            self.metadata
-                .topic_or_create(&dlq_topic, 1, READ_WRITE, 0)?;
-            (copy.target, copy.queue_id) = (&dlq_topic, 0);
-        }
-        if dead && lacks_room {
-            tracing::warn!(
-                group,
-                offset = request.offset,
-                "a message has no room for the properties of a retry: it becomes a dead letter"
-            );
-        }
-        let properties = shrink_to_fit(copy.properties(self).properties(), |len| {
-            fits(&message, copy.target, len, &self.store)
-        });
-        if !dead && properties.properties().get(property::RETRY_TOPIC).is_none() {
-            return Err(Refusal::error(format!(
-                "the dead letter at offset {} has no room in its properties to name its topic, so it cannot be replayed: read it \
-                 from {dlq_topic}, and remove it with `mqadmin dlq discard`",
-                message.queue_offset()
-            )));
-        }
+        let mut copy = Redelivery {
+            request,
+            message: &message,
+            destination,
+        };
+        let properties = copy.make_fit(self);
+        Ok(durability.until(self.store_copy(&copy, &properties)?))
+    }
+
+    /// Returns the end of the copy in the log.
+    fn store_copy(
+        &self,
+        copy: &Redelivery<'_>,
+        properties: &PropertiesBuf,
+    ) -> Result<i64, Refusal> {
+        let config = self.config.to_arc();
+        let (group, message, target) = (copy.request.group, copy.message, copy.target());
         let append = || {
             // `maxMessageSize` may have been lowered since the message was taken.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
@@ -206,7 +186,11 @@ impl Retries {
             } else {
                 Author::Producer
             };
-            let stored = append_one(&self.store, author, copy.to_append(self, &properties));
+            let stored = append_one(
+                &self.store,
+                author,
+                copy.to_append(self, &target, properties),
+            );
             stored.map_err(|error| {
                 let Refusal { remark, kind, .. } = append_refusal(&self.store, &config, &error);
                 Refusal {
@@ -216,34 +200,104 @@ impl Retries {
             })
         };
         let topic = copy.first_topic();
-        let end = if dead {
-            let append = || append().inspect(|_| self.stats.became_dead_letter(topic, group));
-            self.store_letter_once(group, &message, properties.properties(), append)?
-        } else {
-            self.metadata.keep_retries_of(topic, &retry_topic)?;
-            append()?.end().get()
+        let end = match copy.destination {
+            Destination::DeadLetter => {
+                self.metadata.topic_or_create(&target, 1, READ_WRITE, 0)?;
+                let append = || append().inspect(|_| self.stats.became_dead_letter(topic, group));
+                self.store_letter_once(group, message, properties.properties(), append)?
+            }
+            Destination::Retry { .. } => {
+                if properties.properties().get(property::RETRY_TOPIC).is_none() {
+                    return Err(Refusal::error(format!(
+                        "the dead letter at offset {} has no room in its properties to name its topic, so it cannot be replayed: read it \
+                         from {}, and remove it with `mqadmin dlq discard`",
+                        message.queue_offset(),
+                        name::dlq_topic(group)
+                    )));
+                }
+                self.metadata.keep_retries_of(topic, &target)?;
+                append()?.end().get()
+            }
         };
         self.stats.sent_back(topic, group);
-        Ok(durability.until(end))
+        Ok(end)
+    }
+}
+
+/// Where the copy of a message goes.
+#[derive(Clone, Copy)]
+enum Destination {
+    /// To a queue of the group's retry topic, after the delay of a level.
+    Retry {
+        queue_id: i32,
+        level: i32,
+    },
+    DeadLetter,
+}
+
+impl Destination {
+    fn queue_id(self) -> i32 {
+        match self {
+            Self::Retry { queue_id, .. } => queue_id,
+            Self::DeadLetter => 0,
+        }
+    }
+
+    fn level(self) -> i32 {
+        match self {
+            Self::Retry { level, .. } => level,
+            Self::DeadLetter => NO_DELAY,
+        }
     }
 }
 
 /// The copy of a message that is delivered again.
 struct Redelivery<'c> {
+    request: &'c SendBack<'c>,
     message: &'c MessageView,
-    target: &'c str,
-    queue_id: i32,
-    /// 0: at once.
-    level: i32,
-    attempts: Attempts,
-    error: Option<&'c str>,
+    destination: Destination,
 }
 
 impl Redelivery<'_> {
+    /// The topic of the destination.
+    fn target(&self) -> String {
+        match self.destination {
+            Destination::Retry { .. } => name::retry_topic(self.request.group),
+            Destination::DeadLetter => name::dlq_topic(self.request.group),
+        }
+    }
+
+    /// Returns the properties to store. A delay takes further properties, so a retry without room for them gets another destination.
+    fn make_fit(&mut self, retries: &Retries) -> PropertiesBuf {
+        let mut properties = self.properties(retries);
+        if let Destination::Retry { queue_id, .. } = self.destination
+            && properties.as_str().len() > room_for_properties(&retries.store, self.message.body())
+        {
+            self.destination = if matches!(self.request.attempts, Attempts::AsBefore) {
+                Destination::Retry {
+                    queue_id,
+                    level: NO_DELAY,
+                }
+            } else {
+                tracing::warn!(
+                    group = self.request.group,
+                    offset = self.request.offset,
+                    "a message has no room for the properties of a retry: it becomes a dead letter"
+                );
+                Destination::DeadLetter
+            };
+            properties = self.properties(retries);
+        }
+        let target = self.target();
+        shrink_to_fit(properties.properties(), |len| {
+            fits(self.message, &target, len, &retries.store)
+        })
+    }
+
     /// The topic for which the group gets the copy.
     fn first_topic(&self) -> &str {
         let topic = self.message.topic();
-        match self.attempts {
+        match self.request.attempts {
             // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
             Attempts::Exhausted(_) | Attempts::FilterFailed
                 if !topic.starts_with(name::RETRY_PREFIX) =>
@@ -258,12 +312,13 @@ impl Redelivery<'_> {
 
     fn properties(&self, retries: &Retries) -> PropertiesBuf {
         let old: Properties<'_> = self.message.properties();
-        let level = delay_place(&retries.delay_levels, self.level)
+        let level = delay_place(&retries.delay_levels, self.destination.level())
             .map_or(0, |place| place.level)
             .to_string();
         let offset_id = self.message.message_id().to_string();
-        let queue_id = self.queue_id.to_string();
-        let attempts = self.attempts.count(self.message).to_string();
+        let queue_id = self.destination.queue_id().to_string();
+        let attempts = self.request.attempts.count(self.message).to_string();
+        let target = self.target();
         let mut added = vec![
             (property::RETRY_TOPIC, self.first_topic()),
             (
@@ -272,22 +327,22 @@ impl Redelivery<'_> {
             ),
             (property::DELAY, &level),
         ];
-        if self.attempts.is_given_up() {
+        if self.request.attempts.is_given_up() {
             added.push(("DLQ_ORIGIN_TOPIC", self.first_topic()));
             added.push((
                 "DLQ_ORIGIN_MESSAGE_ID",
                 self.message.unique_key().unwrap_or(&offset_id),
             ));
         }
-        if matches!(self.attempts, Attempts::FilterFailed) {
+        if matches!(self.request.attempts, Attempts::FilterFailed) {
             added.push((FILTER_FAILED_AT, &attempts));
         }
-        if self.level > 0 {
-            added.push((property::REAL_TOPIC, self.target));
+        if self.destination.level() > NO_DELAY {
+            added.push((property::REAL_TOPIC, &target));
             added.push((property::REAL_QID, &queue_id));
         }
         let properties = with_properties(old, &added);
-        match self.error {
+        match self.request.error {
             Some(text) => with_error(properties, text),
             None => properties,
         }
@@ -296,14 +351,15 @@ impl Redelivery<'_> {
     fn to_append<'m>(
         &'m self,
         retries: &Retries,
+        target: &'m str,
         properties: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
-        let (topic, queue_id) = match delay_place(&retries.delay_levels, self.level) {
+        let (topic, queue_id) = match delay_place(&retries.delay_levels, self.destination.level()) {
             Some(place) => (place.topic, place.queue_id),
-            None => (self.target, self.queue_id),
+            None => (target, self.destination.queue_id()),
         };
         AppendMessage {
-            reconsume_times: self.attempts.count(self.message),
+            reconsume_times: self.request.attempts.count(self.message),
             ..copy_of(
                 self.message,
                 topic,
