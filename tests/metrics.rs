@@ -700,3 +700,36 @@ async fn timers_are_counted_while_they_wait_and_when_they_end() {
     .await;
     client.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_backup_that_succeeds_shows_in_the_metrics() {
+    let cluster = cluster().start().await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let back_up = async |words: &str| {
+        let mut tool = crate::mqadmin::support::tool();
+        tool.current_dir(folder.path())
+            .args(["backup", "-n", cluster.name_server()]);
+        let run = crate::mqadmin::support::finish(tool.args(words.split(' ')));
+        let text = metrics(&cluster.metrics()[1]).await;
+        (
+            run,
+            values(&text, "minimq_backup_last_success_timestamp_seconds", &[])[0],
+        )
+    };
+    // A run to this folder fails only after it has copied the log.
+    std::fs::create_dir(folder.path().join("blocked")).unwrap();
+    std::fs::write(folder.path().join("blocked/queues"), "").unwrap();
+    for (words, error) in [
+        ("blocked", "queues"),
+        ("new/backup --apart-from .", "same file system"),
+        ("new/backup --apart-from missing", "cannot read missing"),
+        ("new/backup --dry-run", ""),
+    ] {
+        let (run, time) = back_up(words).await;
+        assert!(run.err.contains(error) && time == 0.0, "{words}: {run:?}");
+    }
+    let start = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as f64;
+    let (run, time) = back_up("new/backup --apart-from /dev").await;
+    assert_eq!((run.status, &*run.err), (0, ""));
+    assert!((start..start + 600.0).contains(&time), "{time}");
+}

@@ -146,6 +146,14 @@ groups:
         annotations:
           summary: "Messages have left the log of {{ $labels.node_id }} without reaching its archive; mqadmin archive describe names the topics"
 
+      # For hourly backups. Any member of a set may have served the last one, and forgets that when it restarts.
+      - alert: MinimqBackupMissing
+        expr: time() - max by (cluster, node_id) (max_over_time(minimq_backup_last_success_timestamp_seconds[2h])) > 7200
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup of {{ $labels.node_id }} has succeeded for hours; read the log of the job that runs mqadmin backup"
+
       - alert: MinimqDamagedRecords
         expr: minimq_damaged_parts > 0
         labels: {severity: warning}

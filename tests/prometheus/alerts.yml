@@ -126,3 +126,16 @@ tests:
       - expr: count by (alertname) (ALERTS)
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MinimqDown"}', value: 1}]
+
+  - name: backups stop
+    interval: 1h
+    input_series:
+      # The first member restarts, and the second one serves the later runs. One run fails.
+      - {series: 'minimq_backup_last_success_timestamp_seconds{node_id="goes-on",instance="a"}', values: '0 3600 7200 0x6'}
+      - {series: 'minimq_backup_last_success_timestamp_seconds{node_id="goes-on",instance="b"}', values: '0x3 14400+3600x5'}
+      - {series: 'minimq_backup_last_success_timestamp_seconds{node_id="stopped"}', values: '0 3600x8'}
+      - {series: 'minimq_backup_last_success_timestamp_seconds{node_id="never"}', values: '0x9'}
+    promql_expr_test:
+      - expr: count by (node_id) (count_over_time(ALERTS{alertname="MinimqBackupMissing",alertstate="firing"}[6h]))
+        eval_time: 6h
+        exp_samples: [{labels: '{node_id="stopped"}', value: 1}, {labels: '{node_id="never"}', value: 1}]

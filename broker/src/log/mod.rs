@@ -65,6 +65,8 @@ pub(crate) struct Log {
     pub(crate) journal: Journal<StoreLog>,
     pub(crate) catch_up: CatchUp,
     pub(crate) expiry_clock: Arc<ExpiryClock>,
+    /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
+    pub(crate) last_backup_ms: AtomicI64,
     /// Why the journal's last tick has failed.
     trouble: Mutex<Option<String>>,
     /// A slave has asked for a snapshot.
@@ -95,6 +97,7 @@ impl Log {
             slaves,
             catch_up: CatchUp::new(journal.tables().catalog.clone()),
             journal,
+            last_backup_ms: AtomicI64::new(0),
             trouble: Mutex::default(),
             snapshot_wanted: AtomicBool::new(false),
             archive_from: AtomicI64::new(archive_from),

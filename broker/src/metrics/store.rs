@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::Series;
 use minimq_store::internal::all_counters;
@@ -53,6 +54,13 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let damaged = count(store.log_store().damage().ranges().len());
     let help = "Parts of the log that are damaged and not served";
     series.one("minimq_damaged_parts", help, damaged)?;
+    let backed_up = broker.log.last_backup_ms.load(Ordering::Relaxed) / 1000;
+    let help = "When a backup of this broker last succeeded; 0 if none has since its start";
+    series.one(
+        "minimq_backup_last_success_timestamp_seconds",
+        help,
+        backed_up,
+    )?;
     let help = "Bytes of the log that the scrub has still to check in its present pass";
     series.one(
         "minimq_scrub_remaining_bytes",

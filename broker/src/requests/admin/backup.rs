@@ -2,11 +2,12 @@
 //! all tables.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::DAMAGED_FIELD;
+use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD};
 use minimq_protocol::{Command, CompressionType};
 use minimq_store::{LogRead, PhysicalOffset, backup, internal};
 
@@ -65,6 +66,11 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
         return Err(Refusal::error(format!(
             "one request reads 1 to {LONGEST_LOG_READ} bytes of the log"
         )));
+    }
+    if request.ext.get(BACKED_UP_FIELD).is_some() {
+        let now = broker.clock.now_ms();
+        broker.log.last_backup_ms.store(now, Ordering::Relaxed);
+        return Ok(success(request));
     }
     match broker
         .store

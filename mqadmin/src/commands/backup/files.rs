@@ -88,6 +88,18 @@ impl Files {
         }
     }
 
+    /// Refuses a folder on the file system of `data`. That includes a mount point whose disk is not mounted.
+    pub(super) fn check_apart_from(&self, data: &str) -> Result<(), Failure> {
+        match &self.folder {
+            Some(folder) if folder::shares_file_system(folder, data.as_ref())? => {
+                Err(Failure::Refused(format!(
+                    "{self} is on the same file system as {data}, which the backup would fill: mount another disk there, or back up to S3"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Makes [`Self::put_if`] atomic in a folder. In S3 it is so without a lock.
     pub(super) fn lock(&self) -> Result<Option<Lock>, Failure> {
         let Some(folder) = &self.folder else {

@@ -71,3 +71,11 @@ pub(super) fn other_entry(folder: &Path, expected: &[&str]) -> Result<Option<Str
     // The root of a new file system has that folder.
     Ok(names.find(|name| name != "lost+found" && !expected.contains(&final_name(name))))
 }
+
+/// Whether `folder` is on the file system of `other`, or would be created there. `other` must exist.
+pub(super) fn shares_file_system(folder: &Path, other: &Path) -> Result<bool, Failure> {
+    let other = other.metadata().map_err(cannot("read", other.display()))?;
+    let absolute = std::path::absolute(folder).map_err(cannot("read", folder.display()))?;
+    let nearest = absolute.ancestors().find_map(|path| path.metadata().ok());
+    Ok(nearest.is_some_and(|nearest| nearest.dev() == other.dev()))
+}

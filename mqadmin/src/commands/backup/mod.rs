@@ -58,6 +58,9 @@ struct BackupArgs {
     /// The broker, name or host:port; needed only if there are several sets
     #[arg(short, long = "brokerAddr")]
     broker: Option<String>,
+    /// Refuses to back up to the file system of this folder, such as a node's data folder
+    #[arg(long)]
+    apart_from: Option<String>,
     #[command(flatten)]
     users: UsersArgs,
 }

@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::DAMAGED_FIELD;
+use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD};
 use serde_json::json;
 
 use super::files::Files;
@@ -310,6 +310,25 @@ impl Copier<'_> {
         run.queue_list(self.place).await?;
         manifest.replace(self.place, known).await
     }
+
+    /// Lets the broker's metrics show this run. An older broker takes the request for a read of one byte.
+    async fn report_success(&self) -> Result<(), String> {
+        let offset = self.now.end - 1;
+        let request =
+            Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
+        let answer = ask(
+            self.cx,
+            self.addr,
+            request.with_ext(BACKED_UP_FIELD, "true"),
+        )
+        .await;
+        answer.map(drop).map_err(|failure| {
+            format!(
+                "the backup is complete, but the broker's metrics do not show it: {}",
+                failure.describe()
+            )
+        })
+    }
 }
 
 /// The parts that no manifest lists yet.
@@ -324,6 +343,9 @@ struct Progress {
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = passphrase(&args.users)?;
     let place = Files::open(&args.backup).await?;
+    if let Some(data) = &args.apart_from {
+        place.check_apart_from(data)?;
+    }
     let addr = match &args.broker {
         Some(broker) => cx.broker_addr(broker).await?,
         None => broker_of_only_set(cx).await?,
@@ -375,6 +397,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let mut stored = manifest.clone();
     stored.add(&progress.list.parts);
     let missing = copier.missing(&stored);
+    let mut unreported = None;
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
@@ -394,11 +417,14 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
             // The run is complete without this. A list that stays fills no gap, and is ignored.
             let _ = place.discard(manifest::PROGRESS).await;
         }
+        unreported = copier.report_success().await.err();
         copied
     };
     let (broker, size) = (now.broker_name, text::size(copied as u64));
     let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed, "users": users.is_some(), "damaged": damage_json(&progress.damaged) });
-    let report = Report::new(json).with_warnings(damage_warning(&progress.damaged));
+    let report = Report::new(json)
+        .with_warnings(damage_warning(&progress.damaged))
+        .with_warnings(unreported);
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {place}")
     } else {
