@@ -44,6 +44,20 @@ impl Console {
         Self::start_with(name_servers, port, tls)
     }
 
+    /// Returns an error: the feature is missing.
+    ///
+    /// # Errors
+    /// Always.
+    #[doc(hidden)]
+    pub fn start_on(
+        _name_servers: &str,
+        _bind: std::net::SocketAddr,
+        _tls: Vec<(String, String)>,
+        _needs_login: bool,
+    ) -> Result<Self, String> {
+        Err(MISSING.to_owned())
+    }
+
     /// The address for browsers.
     #[must_use]
     pub fn address(&self) -> &str {

@@ -1,6 +1,7 @@
 //! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages and routes, and is set up.
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
@@ -167,7 +168,7 @@ impl<'s> Progress<'s> {
             let port = settings.place.own().port + 1;
             self.console = start_console(
                 &settings.place.name_server_list(),
-                port,
+                (Ipv4Addr::LOCALHOST, port).into(),
                 settings.tls(),
                 settings.key.is_some(),
             );

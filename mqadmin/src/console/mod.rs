@@ -36,7 +36,7 @@ mod tokens;
 mod topics;
 mod trace;
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -160,7 +160,7 @@ async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
     Ok(Report::shown())
 }
 
-/// A console for this machine that runs on a thread of its own. It stops when this is dropped.
+/// A console that runs on a thread of its own. It stops when this is dropped.
 #[derive(Debug)]
 pub struct Console {
     address: String,
@@ -180,7 +180,7 @@ impl Console {
         port: u16,
         tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
-        Self::spawn(name_servers, port, tls, false)
+        Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, false)
     }
 
     /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
@@ -193,19 +193,23 @@ impl Console {
         port: u16,
         tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
-        Self::spawn(name_servers, port, tls, true)
+        Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
-    fn spawn(
+    /// As [`start_with`](Self::start_with) or [`start_with_login`](Self::start_with_login), on any address.
+    ///
+    /// # Errors
+    /// The reason why it did not start, in one sentence.
+    #[doc(hidden)]
+    pub fn start_on(
         name_servers: &str,
-        port: u16,
+        bind: SocketAddr,
         tls: Vec<(String, String)>,
         needs_login: bool,
     ) -> Result<Self, String> {
         let tls = TlsKeys(tls.into_iter().collect());
         let describe = |failure: Failure| failure.describe();
-        let host = IpAddr::from([127, 0, 0, 1]);
-        let listener = listen(host, port, true).map_err(describe)?;
+        let listener = listen(bind.ip(), bind.port(), true).map_err(describe)?;
         let acceptor = acceptor(&tls).map_err(describe)?;
         let address = address_of(&listener, &acceptor).map_err(describe)?;
         let name_servers = name_servers.to_owned();
@@ -217,7 +221,7 @@ impl Console {
                 .build();
             let Ok(runtime) = runtime else { return };
             runtime.block_on(LocalSet::new().run_until(async move {
-                match access(&name_servers, tls, needs_login).await {
+                match access(&name_servers, bind.ip(), tls, needs_login).await {
                     Err(failure) => {
                         let _ = report.send(Err(failure.describe()));
                     }
@@ -265,6 +269,7 @@ impl Drop for Console {
 
 async fn access(
     name_servers: &str,
+    host: IpAddr,
     tls: TlsKeys,
     needs_login: bool,
 ) -> Result<(Guard, Accounts), Failure> {
@@ -275,7 +280,7 @@ async fn access(
     let cx = Context::connect(common, &tls).await?;
     let interval = Duration::from_secs(DEFAULT_INTERVAL_S);
     let guard = Guard {
-        is_open: false,
+        is_open: !host.is_loopback(),
         proxy_name: None,
         account: credentials::find(&cx.common)?,
     };
