@@ -43,6 +43,22 @@ jobs:
           name: archives
           path: target/archives
 
+  # No release has programs for macOS, so the other jobs do not wait for this one.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install --profile minimal "$rust"
+          rustup default "$rust"
+      - name: Run the demo
+        run: cargo run --locked --bin minimq -- demo
+
   # A job of its own, so that the build scripts of dependencies never run where the repository can be written.
   publish:
     needs: build
@@ -58,3 +74,41 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*.tar.gz SHA256SUMS
+
+  registry:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: archives
+      - name: Sign in
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
+          echo "VERSION=${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
+      # The Dockerfile runs no command, so the image for Arm needs no emulator.
+      - name: Publish the image
+        run: |
+          image=$REGISTRY/minimq:$VERSION
+          for machine in amd64 arm64; do
+            home=minimq-$VERSION-linux-$machine
+            tar -xf "$home.tar.gz"
+            docker build --platform "linux/$machine" --tag "$image-$machine" --file "$home/container/Dockerfile" \
+              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$home"
+          done
+          docker run --rm "$image-amd64" minimq demo
+          docker push "$image-amd64"
+          docker push "$image-arm64"
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+      - name: Publish the chart
+        run: |
+          chart=minimq-$VERSION-linux-amd64/kubernetes/chart
+          sed -i "s|^image: .*|image: $REGISTRY/minimq:$VERSION|" "$chart/values.yaml"
+          helm package "$chart"
+          helm push "minimq-$VERSION.tgz" "oci://$REGISTRY/charts"

@@ -14,8 +14,8 @@ ENV MINIMQ_METRICSEXPORTERTYPE=PROM
 USER 10001:10001
 WORKDIR /data
 VOLUME /data
-EXPOSE 8081 9876 10909 10911 10912 10920
+EXPOSE 8081 9876 9877 10909 10911 10912 10920
 HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["minimq", "probe"]
 
-# Clients on the host reach published ports at 127.0.0.1. The container's own address is often out of their reach.
-CMD ["minimq", "--host", "0.0.0.0", "--set", "brokerIP1=127.0.0.1", "--set", "metricsExporterType=PROM", "--set", "cleanFileForciblyEnable=false", "--no-console"]
+# Port 8081 is enough for all clients. Those that use 9876 and 10911 instead reach them at 127.0.0.1 of the host.
+CMD ["minimq", "--host", "0.0.0.0", "--set", "brokerIP1=127.0.0.1", "--set", "metricsExporterType=PROM", "--set", "cleanFileForciblyEnable=false", "--console-host", "0.0.0.0"]

@@ -1,6 +1,7 @@
 # One node of a cluster for production. Run it on each machine, in the folder `container` of an unpacked release archive:
 #
-#   PEERS=mq1,mq2,mq3 docker compose -f compose.node.yaml up --wait
+#   echo PEERS=mq1,mq2,mq3 > .env
+#   docker compose -f compose.node.yaml up --wait
 #
 # The folder `secrets` beside this file has cluster.key, and user 10001 must be able to read it. See docs/start/install.md.
 name: minimq-node
@@ -16,7 +17,7 @@ x-container: &container
 services:
   node:
     <<: *container
-    command: [minimq, node, --peers, "${PEERS:?name the machines, as in PEERS=mq1,mq2,mq3}", --key, /etc/minimq/cluster.key]
+    command: minimq node --peers "${PEERS:?name the machines in the file .env, as in PEERS=mq1,mq2,mq3}" --key /etc/minimq/cluster.key ${OPTIONS:-}
     volumes: [data:/data, ./secrets:/etc/minimq:ro]
     restart: unless-stopped
     # At SIGTERM a master hands over, and forwards requests for up to 40 s.
@@ -26,10 +27,11 @@ services:
   backup:
     <<: *container
     profiles: [backup]
-    command: [mqadmin, backup, broker-a, -b, broker-a, -n, "127.0.0.1:9876", --users, --passphrase-file, /etc/minimq/passphrase,
-              --credentials, /etc/minimq/backup.yml, --tls-ca, /etc/minimq/cluster.ca.pem]
-    volumes: [backups:/data, ./secrets:/etc/minimq:ro]
+    # A backup only grows, so it must not share the node's disk.
+    command: [mqadmin, backup, "${BACKUP_TO:-/mnt/minimq-backup/broker-a}", --apart-from, /node, -b, broker-a, -n, "127.0.0.1:9876",
+              --users, --passphrase-file, /etc/minimq/passphrase, --credentials, /etc/minimq/backup.yml, --tls-ca, /etc/minimq/cluster.ca.pem]
+    environment: [AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP, AWS_TIMEOUT, AWS_CONDITIONAL_PUT]
+    volumes: ["${BACKUP_DISK:-/mnt/minimq-backup}:/mnt/minimq-backup", data:/node:ro, ./secrets:/etc/minimq:ro]
 
 volumes:
   data:
-  backups:

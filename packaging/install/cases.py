@@ -1,12 +1,13 @@
 """Starts an installation in each of the ways that docs/start/install.md describes. `check` runs this."""
 
 import argparse
+import json
 import os
 import re
 import shutil
 import socket
+import struct
 import subprocess
-import time
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
@@ -14,10 +15,11 @@ from typing import Any
 
 import yaml
 
-from engine import SMALL, Container, Engine, Env, Host, Process, run, stop, until
+from engine import ROOT, SMALL, Container, Engine, Env, Host, Process, code_block, run, run_cases, says, stop, until
 
-INTEROP = Path(__file__).resolve().parents[2] / "tests/interop"
+INTEROP = ROOT / "tests/interop"
 LOCAL = "127.0.0.1:9876"
+GET_ROUTE = 105
 
 
 class Pod:
@@ -62,6 +64,50 @@ class Pod:
         for process in self.processes:
             process.kill()
             process.wait()
+
+
+class DockerRun:
+    """The container of a line `docker run` in the manual, once it is healthy."""
+
+    def __init__(self, engine: Engine, line: str, tag: str) -> None:
+        parser = argparse.ArgumentParser()
+        parser.add_argument("-d", action="store_true")
+        parser.add_argument("--name")
+        parser.add_argument("-v", dest="volume", default="anonymous:/data")
+        parser.add_argument("-p", dest="ports", action="append")
+        parser.add_argument("-e", dest="env", action="append", default=[])
+        parser.add_argument("image", choices=[tag])
+        options = parser.parse_args(line.removeprefix("docker run ").split())
+        host, health = Host(), engine.config["Healthcheck"]["Test"][1:]
+        self.container = Container(engine, "image", host, options.volume.removesuffix(":/data"), dict(pair.split("=") for pair in options.env))
+        self.container.run(*health, status=1)
+        self.process = self.container.start(engine.config["Cmd"])
+        mappings = (mapping.removeprefix("127.0.0.1:").split(":") for mapping in options.ports)
+        self.listeners = {int(inner): host.publish(int(inner), int(outer or 0)) for outer, inner in mappings}
+        until("the container is healthy", partial(self.container.run, *health))
+
+    def address(self, port: int) -> str:
+        return f"127.0.0.1:{self.listeners[port].getsockname()[1]}"
+
+    def stop(self) -> None:
+        stop(self.process)
+        for listener in self.listeners.values():
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+def stock_route(address: str, topic: str) -> str:
+    """Asks for a route as RocketMQ's classic clients do. Returns the answer's header and body."""
+    header = json.dumps({"code": GET_ROUTE, "language": "JAVA", "version": 409, "opaque": 1, "flag": 0, "extFields": {"topic": topic}}).encode()
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port)), timeout=10) as connection, connection.makefile("rb") as answer:
+        connection.sendall(struct.pack(">ii", 4 + len(header), len(header)) + header)
+        return answer.read(int.from_bytes(answer.read(4)))[4:].decode()
+
+
+def console_page(address: str, path: str) -> str:
+    connection = HTTPConnection(address, timeout=10)
+    connection.request("GET", path)
+    return connection.getresponse().read().decode()
 
 
 class Cases:
@@ -126,23 +172,36 @@ class Cases:
         run("sh", self.home / "bin/minimq", "demo")
 
     def image(self) -> None:
-        """The image's own command serves clients on the host, and a new container finds the messages in the volume."""
+        """The image's own command serves clients on the host through one port, and a new container finds the messages in the volume."""
         config = self.engine.config
         assert int(config["User"].split(":")[0]) != 0 and len(config["Volumes"]) == 1
-        health = config["Healthcheck"]["Test"][1:]
-        for is_new in (True, False):
-            host = Host()
-            container = Container(self.engine, "image", host, "image", {})
-            container.run(*health, status=1)
-            process = container.start(config["Cmd"])
-            until("the container is healthy", partial(container.run, *health))
-            ports = [host.publish(port) for port in (9876, 10911, 8081)]
-            if is_new:
-                self.serves(LOCAL, "127.0.0.1:8081")
-            self.read(LOCAL, "first-order")
-            stop(process)
-            for port in ports:
-                port.shutdown(socket.SHUT_RDWR)
+        _, start, *checks = code_block("start/install.md", "The container image").splitlines()
+        first = DockerRun(self.engine, start, self.tag)
+        address = first.address(8081)
+        self.send(address, "in-the-volume")
+        for line in checks:
+            run("sh", "-c", f"{self.home}/libexec/{line}")
+        first.stop()
+
+        additions = re.findall(r"\| `(-[ep] .*?)` \|", (ROOT / "docs/start/install.md").read_text())
+        second = DockerRun(self.engine, " ".join([start, *additions]), self.tag)
+        self.read(address, "in-the-volume")
+        assert address in stock_route(address, "Orders")
+        self.serves(address, address)
+        until("the console shows the topic", lambda: "Orders" in console_page(second.address(9877), "/topics"))
+        second.stop()
+
+    def testcontainers(self) -> None:
+        """The container learns its mapped port after its start. A client may connect as soon as the recipe has ended."""
+        start, wait, alter = code_block("reference/installation.md", "Testcontainers").splitlines()
+        started = DockerRun(self.engine, start, self.tag)
+        address = started.address(8081)
+        until("the container is ready", partial(says, started.container.log, wait.split("'")[1]))
+        assert "remotingAccessAddr" in stock_route(address, "TBW102")
+        started.container.run(*alter.removeprefix("docker exec mq ").replace("$(docker port mq 8081)", address).split())
+        assert address in stock_route(address, "TBW102")
+        self.serves(address, address)
+        started.stop()
 
     def compose(self) -> None:
         """Each service starts when those it depends on are healthy. Clients on the host reach only the published ports."""
@@ -182,7 +241,7 @@ class Cases:
             assert 0 < pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"] < pod["terminationGracePeriodSeconds"]
         else:
             # Brokers register every 30 s.
-            assert spec["minReadySeconds"] >= 30
+            assert spec["minReadySeconds"] >= 30 and spec["updateStrategy"]["type"] == "OnDelete"
             # Only then do all pods start, and have their names, before one is ready.
             assert spec["podManagementPolicy"] == "Parallel" and spec["serviceName"] == service["metadata"]["name"]
             assert service["spec"]["clusterIP"] == "None" and service["spec"]["publishNotReadyAddresses"]
@@ -236,17 +295,7 @@ def main() -> None:
     assert os.getpid() == 1, "this must run in namespaces of its own: use `check`"
     os.chdir(options.folder)
     cases = Cases(Engine(options.folder, options.home, options.image), options.stock)
-    for name in options.cases:
-        start = time.monotonic()
-        try:
-            getattr(cases, name)()
-        except Exception:
-            for log in sorted(options.folder.glob("*.log")):
-                print(f"-- {log.name}", *log.read_text().splitlines()[-8:], sep="\n")
-            raise
-        for log in options.folder.glob("*.log"):
-            log.unlink()
-        print(f"ok {name} ({time.monotonic() - start:.0f} s)", flush=True)
+    run_cases(options.folder, (getattr(cases, name) for name in options.cases))
 
 
 main()

@@ -2,19 +2,25 @@
 
 import json
 import os
+import re
 import shutil
 import socket
+import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 Env = dict[str, str]
 Process = subprocess.Popen[bytes]
 
+ROOT = Path(__file__).resolve().parents[2]
+# The address of the bridge, at which hosts reach the cases.
+HUB = "10.0.0.1"
 # The brokers reserve little of this machine's disk, and do not mind how full it is.
 SMALL = {
     "MINIMQ_MAPPEDFILESIZECOMMITLOG": "16777216",
@@ -48,6 +54,73 @@ def stop(*processes: Process) -> None:
         assert process.wait(60) == 0, f"{process.args!r} ended with {process.returncode}"
 
 
+def says(log: Path, words: str) -> bool:
+    return words in log.read_text()
+
+
+def passes(container: Any, probe: str, ip: str) -> bool:
+    """As a kubelet does, it checks no certificate."""
+    get = container[probe]["httpGet"]
+    assert get["scheme"] == "HTTPS"
+    port = next(port["containerPort"] for port in container["ports"] if port["name"] == get["port"])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    connection = HTTPSConnection(ip, port, timeout=container[probe]["timeoutSeconds"], context=context)
+    connection.request("GET", get["path"])
+    answer = connection.getresponse()
+    assert answer.status == 200, answer.read()
+    return True
+
+
+def code_block(page: str, heading: str, language: str = "bash") -> str:
+    """The first block of that language under a heading of the manual."""
+    section = (ROOT / "docs" / page).read_text().split(f"# {heading}\n")[1].split("\n##")[0]
+    return str(re.findall(rf"(?s)```{language}\n(.*?)```", section)[0])
+
+
+def run_cases(folder: Path, cases: Iterable[Callable[[], None]]) -> None:
+    """After a failure, it prints the end of what that case has logged."""
+    for case in cases:
+        start = time.monotonic()
+        try:
+            case()
+        except Exception:
+            for log in sorted(folder.glob("*.log")):
+                if lines := log.read_text().splitlines():
+                    print(f"-- {log.name}", *lines[-25:], sep="\n")
+            raise
+        for log in folder.glob("*.log"):
+            log.write_text("")
+        print(f"ok {case.__name__} ({time.monotonic() - start:.0f} s)", flush=True)
+
+
+def forward(address: tuple[str, int], target: Callable[[], tuple[str, int]]) -> socket.socket:
+    """Passes each connection on, until the returned socket is shut down."""
+    listener = socket.create_server(address)
+
+    def copy(source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            while data := source.recv(65536):
+                sink.sendall(data)
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+    def serve(client: socket.socket) -> None:
+        with client, suppress(OSError), socket.create_connection(target()) as server:
+            answers = threading.Thread(target=copy, args=(server, client), daemon=True)
+            answers.start()
+            copy(client, server)
+            answers.join()
+
+    def accept() -> None:
+        with listener, suppress(OSError):
+            while True:
+                threading.Thread(target=serve, args=(listener.accept()[0],), daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()
+    return listener
+
+
 class Host:
     """A network namespace at the bridge."""
 
@@ -63,26 +136,19 @@ class Host:
         for words in ("link set lo up", "link set eth0 up", f"address add {self.ip}/24 dev eth0"):
             run("ip", "-n", name, *words.split())
 
-    def publish(self, port: int) -> socket.socket:
-        """Passes connections to this port of 127.0.0.1 on, as Docker's proxy does, until the socket is shut down."""
-        listener = socket.create_server(("127.0.0.1", port))
+    def publish(self, port: int, outer: int | None = None) -> socket.socket:
+        """Makes a port reachable at 127.0.0.1, as Docker's proxy does. With the outer port 0, it takes a free one."""
+        return forward(("127.0.0.1", port if outer is None else outer), lambda: (self.ip, port))
 
-        def copy(source: socket.socket, sink: socket.socket) -> None:
-            with suppress(OSError):
-                while data := source.recv(65536):
-                    sink.sendall(data)
-            with suppress(OSError):
-                sink.shutdown(socket.SHUT_RDWR)
+    def add_ipv6(self) -> str:
+        address = f"fd00::{self.ip.split('.')[-1]}"
+        run(*"ip address replace fd00::1/64 dev hub nodad".split())
+        run(*self.enter, *f"ip address add {address}/64 dev eth0 nodad".split())
+        return address
 
-        def accept() -> None:
-            with listener, suppress(OSError):
-                while True:
-                    ends = listener.accept()[0], socket.create_connection((self.ip, port))
-                    for pair in (ends, ends[::-1]):
-                        threading.Thread(target=copy, args=pair, daemon=True).start()
-
-        threading.Thread(target=accept, daemon=True).start()
-        return listener
+    def reach_only(self, ip: str) -> None:
+        for words in ("route flush dev eth0", f"route add {ip} dev eth0"):
+            run(*self.enter, "ip", *words.split())
 
 
 class Engine:
@@ -94,7 +160,7 @@ class Engine:
         self.config = self.unpack(image) if image else self.read_dockerfile()
         self.names: dict[str, str] = {}
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
-        for words in ("link set lo up", "link add hub up type bridge", "address add 10.0.0.1/24 dev hub"):
+        for words in ("link set lo up", "link add hub up type bridge", f"address add {HUB}/24 dev hub"):
             run("ip", *words.split())
         (folder / "resolv.conf").write_text("nameserver 127.0.0.1\n")
         self.name(socket.gethostname(), "127.0.0.1")

@@ -6,21 +6,19 @@ import re
 import shlex
 import shutil
 import signal
-import ssl
 import subprocess
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
-from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from engine import Container, Engine, Env, Host, Process, run, stop, until
+from application import Application, classic_java
+from engine import ROOT, Container, Engine, Env, Host, Process, code_block, passes, run, run_cases, says, stop, until
 
-ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/operate/deploy.md").read_text()
 NAMES = ("mq1", "mq2", "mq3")
 NAME_SERVERS = ";".join(f"{name}:9876" for name in NAMES)
@@ -76,22 +74,6 @@ class Machine:
 
     def own_memory_mib(self) -> float:
         return int(re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{self.node.pid}/status").read_text())[0]) / 1024
-
-
-class Application:
-    """A client that sends and consumes. It writes `acked BODY` and `got BODY` to its file."""
-
-    def __init__(self, folder: Path, name: str, command: list[str], env: Env) -> None:
-        self.name, self.log = name, folder / f"{name}.log"
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, env=env, cwd=folder / "computer", stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def bodies(self, what: str) -> set[str]:
-        return set(re.findall(rf"(?m)^{what} (\S+)\n", self.log.read_text()))
-
-    def wait_for_sends(self) -> None:
-        before = len(self.bodies("acked"))
-        until(f"{self.name} sends", lambda: len(self.bodies("acked")) >= before + 10)
 
 
 class Page:
@@ -152,15 +134,11 @@ class Page:
         self.on_computer(f"mqadmin filter deploy cheap {ROOT}/filtersrv/examples/limit.wat")
         self.on_computer("mqadmin filter attach cheap -g filtered -t Orders --param limit=100")
         env = self.env | {"STEADY_USER": "shop", "STEADY_PASSWORD": "secret-of-shop", "STEADY_CA": authorities}
-        java = ROOT / "tests/interop/java/target/4.9.8"
-        [tls] = re.findall(r"`(-Dtls\.enable.*?)`", PAGE)
-        jvm = ["java", *tls.split(), f"-Duser.home={folder}", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", f"{java}/classes:{java}/lib/*"]
-        suite = ["failover", "topic=Orders", "journal=/dev/null", f"while={folder}", "account=shop:secret-of-shop", "ledger=true"]
         sdk = [f"{self.built}/sdks/python/bin/python", f"{ROOT}/tests/interop/sdk/python/local.py", f"{ROOT}/bench/failover/sdk_client.py"]
         sdk_env = env | {"STEADY_ENDPOINTS": "minimq:8081", "STEADY_TOPIC": "Orders", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH": authorities}
         self.applications = [
             Application(folder, "ours", [f"{self.built}/debug/examples/steady", NAME_SERVERS, "Orders"], env),
-            Application(folder, "java", [*jvm, "minimq.interop.Interop", NAME_SERVERS, *suite], env),
+            Application(folder, "java", classic_java(folder, NAME_SERVERS), env),
             Application(folder, "sdk", sdk, sdk_env),
         ]
 
@@ -214,7 +192,7 @@ class Page:
         everything = set.union(*acked.values())
         self.type("Back up")
         for application in self.applications:
-            until(f"{application.name} gets all that was acknowledged", partial(has_got, application, everything), seconds=150)
+            application.wait_until_it_gets(everything)
             application.process.kill()
         filtered |= self.consume("-g filtered")
         assert acked["ours"] <= filtered and all(body.startswith("ours") for body in filtered)
@@ -228,23 +206,29 @@ class Page:
         self.empty_all()
 
 
-def has_got(application: Application, bodies: set[str]) -> bool:
-    return bodies <= application.bodies("got")
-
-
 class ShippedFiles:
-    """Starts three nodes and one backup with the commands of each file. Paths below /etc and /var lead into the scratch folder."""
+    """Starts three nodes and one backup with the commands of each file. Paths of secrets, data and backups lead into the scratch folder."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine, self.secrets = engine, engine.folder / "secrets"
         self.secrets.mkdir()
+        self.backup_disk = engine.folder / "backup-disk"
+        self.backup_disk.mkdir()
         run(engine.home / "libexec/minimq", "node", "key", self.secrets / "cluster.key")
         shutil.copy(self.secrets / "cluster.admin.yml", self.secrets / "backup.yml")
         (self.secrets / "passphrase").write_text("a long passphrase\n")
 
     def words(self, command: Iterable[str], volume: str) -> list[str]:
-        places = {"/etc/minimq": self.secrets, "/var/lib/minimq": self.engine.folder / "volumes" / volume, "/usr/local/bin/": ""}
-        return [re.sub("|".join(places), lambda found: str(places[found[0]]), word) for word in command]
+        data = self.engine.folder / "volumes" / volume
+        places = {
+            "/etc/minimq": self.secrets,
+            "/var/lib/minimq": data,
+            "/node": data,
+            "/mnt/minimq-backup": self.backup_disk,
+            "/usr/local/bin/": "",
+            "$(NAMESPACE)": "mq",
+        }
+        return [re.sub("|".join(map(re.escape, places)), lambda found: str(places[found[0]]), word) for word in command]
 
     def start(self, name: str, command: list[str]) -> tuple[Host, Process]:
         host = Host()
@@ -256,15 +240,20 @@ class ShippedFiles:
         health = self.engine.config["Healthcheck"]["Test"][1:]
         for name, (host, _) in zip(names, nodes, strict=True):
             until(f"{name} is ready", partial(Container(self.engine, name, host, name, {}).run, *health))
-        self.back_up(names[0], nodes[0][0], backup, env)
+        container = Container(self.engine, names[0], nodes[0][0], names[0], env)
+        backup = self.words(backup, names[0])
+        assert "mount another disk" in container.run(*backup, status=3)
+        assert not list(self.backup_disk.iterdir())
+        run("mount", "-t", "tmpfs", "tmpfs", self.backup_disk)
+        self.back_up(container, backup, self.backup_disk)
+        run("umount", self.backup_disk)
         stop(*(process for _, process in nodes))
 
-    def back_up(self, name: str, host: Host, backup: list[str], env: Env) -> None:
-        container = Container(self.engine, name, host, name, env)
-        account = ["--credentials", "/etc/minimq/backup.yml", "--tls-ca", "/etc/minimq/cluster.ca.pem", "-n", "127.0.0.1:9876"]
-        container.run(*self.words(["mqadmin", "topic", "produce", "Orders", "hello", *account], name))
-        container.run(*self.words(backup, name))
-        assert list((self.engine.folder / "volumes" / name).glob("*/manifest"))
+    def back_up(self, container: Container, backup: list[str], disk: Path) -> None:
+        account = ["--credentials", f"{self.secrets}/backup.yml", "--tls-ca", f"{self.secrets}/cluster.ca.pem", "-n", "127.0.0.1:9876"]
+        container.run("mqadmin", "topic", "produce", "Orders", "hello", *account)
+        container.run(*backup)
+        assert list(disk.glob("*/manifest"))
 
     def systemd(self) -> None:
         conf = self.engine.home / "conf"
@@ -274,13 +263,21 @@ class ShippedFiles:
             [line] = re.findall(r"(?m)^ExecStart=(.*)$", (conf / "systemd" / unit).read_text())
             return shlex.split(re.sub(r"\$\{?(\w+)\}?", lambda found: env[found[1]], line))
 
+        for unit in conf.glob("systemd/*.service"):
+            text = unit.read_text()
+            assert "\nRestart=" not in text or "\nStartLimitIntervalSec=0\n" in text.split("[Service]")[0], unit
+        assert "\nProtectSystem=strict" not in (conf / "systemd/minimq-backup.service").read_text()
         assert "OnCalendar=" in (conf / "systemd/minimq-backup.timer").read_text()
         self.serve_and_back_up(env["PEERS"].split(","), command("minimq-node.service"), command("minimq-backup.service"), env)
 
     def compose(self) -> None:
+        """Compose gets no variables from the shell, as under cron."""
         names = ["compose1", "compose2", "compose3"]
-        text = re.sub(r"\$\{PEERS.*?\}", ",".join(names), (self.engine.home / "container/compose.node.yaml").read_text())
-        services = yaml.safe_load(text)["services"]
+        folder = self.engine.home / "container"
+        [line] = (line for line in code_block("start/install.md", "With Compose").splitlines() if "PEERS=" in line)
+        run("env", "-C", folder, "sh", "-c", line.replace(",".join(NAMES), ",".join(names)))
+        env = {"PATH": os.environ["PATH"], "HOME": str(folder)}
+        services = yaml.safe_load(run("docker-compose", "--file", folder / "compose.node.yaml", "--profile", "backup", "config", env=env))["services"]
         assert {service["network_mode"] for service in services.values()} == {"host"}
         self.serve_and_back_up(names, services["node"]["command"], services["backup"]["command"], {})
 
@@ -308,32 +305,15 @@ class ShippedFiles:
             self.engine.name(name, host.ip)
         for index, name in enumerate(names):
             for host in hosts:
-                until(f"{host.ip} is ready", partial(passes, container, "readinessProbe", host))
+                until(f"{host.ip} is ready", partial(passes, container, "readinessProbe", host.ip))
             stop(processes[index])
             hosts[index], processes[index] = self.start(name, container["command"])
         for host in hosts:
-            until(f"{host.ip} is ready", partial(passes, container, "readinessProbe", host))
-            assert passes(container, "startupProbe", host) and passes(container, "livenessProbe", host)
-        self.back_up(names[0], hosts[0], job["command"], {})
+            until(f"{host.ip} is ready", partial(passes, container, "readinessProbe", host.ip))
+            assert passes(container, "startupProbe", host.ip) and passes(container, "livenessProbe", host.ip)
+        backup = Container(self.engine, "job", hosts[0], "job", {})
+        self.back_up(backup, self.words(job["command"], "job"), self.engine.folder / "volumes/job")
         stop(*processes)
-
-
-def says(log: Path, words: str) -> bool:
-    return words in log.read_text()
-
-
-def passes(container: Any, probe: str, host: Host) -> bool:
-    """As a kubelet does, it checks no certificate."""
-    get = container[probe]["httpGet"]
-    assert get["scheme"] == "HTTPS"
-    port = next(port["containerPort"] for port in container["ports"] if port["name"] == get["port"])
-    context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    connection = HTTPSConnection(host.ip, port, timeout=container[probe]["timeoutSeconds"], context=context)
-    connection.request("GET", get["path"])
-    answer = connection.getresponse()
-    assert answer.status == 200, answer.read()
-    return True
 
 
 def main() -> None:
@@ -347,19 +327,8 @@ def main() -> None:
     os.chdir(options.folder)
     engine = Engine(options.folder, options.home, None)
     page, files = Page(engine, options.built), ShippedFiles(engine)
-    for case in (page.three_new_nodes, page.life_of_a_cluster, files.systemd, files.compose, files.kubernetes):
-        if options.cases and case.__name__ not in options.cases:
-            continue
-        start = time.monotonic()
-        try:
-            case()
-        except Exception:
-            for log in sorted(options.folder.glob("*.log")):
-                print(f"-- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
-            raise
-        for log in options.folder.glob("*.log"):
-            log.unlink()
-        print(f"ok {case.__name__} ({time.monotonic() - start:.0f} s)", flush=True)
+    cases = (page.three_new_nodes, page.life_of_a_cluster, files.systemd, files.compose, files.kubernetes)
+    run_cases(options.folder, (case for case in cases if not options.cases or case.__name__ in options.cases))
 
 
 main()

@@ -20,6 +20,8 @@ spec:
   replicas: 3
   # After a stop of all, the one with the newest messages may be the last.
   podManagementPolicy: Parallel
+  # With Parallel, a rolling update stops a pod even while another one is down. The script chart/roll replaces the pods instead.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   # A replica is ready when it has caught up. In an update, this is its time to join the in-sync set before the next one stops.
   minReadySeconds: 30
   selector:

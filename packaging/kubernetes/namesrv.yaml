@@ -20,6 +20,8 @@ spec:
   replicas: 3
   # Their group forms only when all three run.
   podManagementPolicy: Parallel
+  # With Parallel, a rolling update stops a pod even while another one is down. The script chart/roll replaces the pods instead.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   # A new name server has all routes after up to 30 s (docs/reference/name-server.md). In an update, the next one stops only then.
   minReadySeconds: 35
   selector:

@@ -1,8 +1,9 @@
-# An hourly backup of the nodes to a volume of its own. It needs the secret minimq-backup: see docs/start/install.md.
+# Made from the chart by packaging/kubernetes/render. See docs/reference/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: minimq-backup
+  annotations: { helm.sh/resource-policy: keep }
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -20,29 +21,40 @@ spec:
       backoffLimit: 3
       template:
         spec:
-          restartPolicy: Never
           automountServiceAccountToken: false
+          # The variables of Services begin with MINIMQ_, as those of broker keys do.
+          enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
             fsGroup: 10001
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
+          restartPolicy: Never
           containers:
             - name: backup
               image: minimq:0.1.6
               imagePullPolicy: IfNotPresent
-              command: [mqadmin, backup, broker-a, -b, broker-a, -n, "minimq-0.minimq:9876;minimq-1.minimq:9876;minimq-2.minimq:9876",
-                        --users, --passphrase-file, /etc/minimq/passphrase, --credentials, /etc/minimq/backup.yml,
-                        --tls-ca, /etc/minimq/cluster.ca.pem]
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
                 capabilities: { drop: [ALL] }
+              resources:
+                requests: { cpu: 100m, memory: 256Mi }
+              command:
+                - mqadmin
+                - backup
+                - "broker-a"
+                - --brokerAddr=broker-a
+                - --namesrvAddr=minimq-0.minimq:9876;minimq-1.minimq:9876;minimq-2.minimq:9876
+                - --users
+                - --passphrase-file=/etc/minimq/passphrase
+                - --credentials=/etc/minimq/backup.yml
+                - --tls-ca=/etc/minimq/cluster.ca.pem
               volumeMounts:
                 - { name: backups, mountPath: /data }
                 - { name: account, mountPath: /etc/minimq, readOnly: true }
           volumes:
-            - name: backups
-              persistentVolumeClaim: { claimName: minimq-backup }
             - name: account
               secret: { secretName: minimq-backup, defaultMode: 0440 }
+            - name: backups
+              persistentVolumeClaim: { claimName: minimq-backup }

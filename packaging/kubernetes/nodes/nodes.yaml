@@ -1,4 +1,13 @@
-# Three nodes on different hosts. They need the secret minimq-key: see docs/start/install.md.
+# Made from the chart by packaging/kubernetes/render. See docs/reference/kubernetes.md.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: minimq
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: minimq }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +21,7 @@ spec:
     - { name: namesrv, port: 9876 }
     - { name: remoting, port: 10911 }
 ---
-# For the gRPC SDKs.
+# For all clients inside Kubernetes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +29,7 @@ metadata:
 spec:
   selector: { app: minimq }
   ports:
-    - { name: grpc, port: 8081 }
+    - { name: grpc, port: 8081, appProtocol: tcp }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -30,7 +39,9 @@ spec:
   serviceName: minimq
   replicas: 3
   podManagementPolicy: Parallel
-  # In this time RocketMQ's classic clients fetch a route with the restarted node, before an update stops the next one.
+  # With Parallel, a rolling update stops a pod even while another one is down. The script `roll` replaces the pods instead.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  # In this time RocketMQ's classic clients fetch a route with the restarted node, before `roll` stops the next one.
   minReadySeconds: 30
   selector:
     matchLabels: { app: minimq }
@@ -39,12 +50,14 @@ spec:
       labels: { app: minimq }
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 90
+      # The variables of Services begin with MINIMQ_, as those of broker keys do.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -55,18 +68,31 @@ spec:
         - name: node
           image: minimq:0.1.6
           imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           command:
             - minimq
             - node
             - --peers=minimq-0.minimq,minimq-1.minimq,minimq-2.minimq
             - --key=/etc/minimq/cluster.key
+            - --advertise=minimq-grpc.$(NAMESPACE).svc:8081
             - --cert-name=minimq-grpc
-            - --set=metricsPromExporterHost=0.0.0.0
+            - --cert-name=minimq-grpc.$(NAMESPACE)
+            - --cert-name=minimq-grpc.$(NAMESPACE).svc
+            - --cert-name=minimq-grpc.$(NAMESPACE).svc.cluster.local
+            - "--set=metricsPromExporterHost=::"
+          env:
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
           ports:
             - { name: namesrv, containerPort: 9876 }
             - { name: remoting, containerPort: 10911 }
             - { name: grpc, containerPort: 8081 }
             - { name: metrics, containerPort: 5557 }
+          # Services and balancers stop sending new connections meanwhile.
+          lifecycle:
+            preStop: { sleep: { seconds: 10 } }
           # A node listens only when DNS has its name, which can take a minute.
           startupProbe:
             httpGet: { path: /healthz, port: metrics, scheme: HTTPS }
@@ -82,11 +108,9 @@ spec:
             timeoutSeconds: 5
             periodSeconds: 5
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            requests:
+              cpu: 500m
+              memory: 1Gi
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: key, mountPath: /etc/minimq, readOnly: true }
@@ -99,12 +123,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 20Gi }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: minimq
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: minimq }
