@@ -1,5 +1,6 @@
 //! Tests of the programs and of whole clusters.
 
+mod addresses;
 mod broker_config;
 mod broker_kill;
 mod broker_process;

@@ -1,6 +1,9 @@
 //! The sockets on which a broker serves clients, and the addresses under which others know them.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,7 +112,21 @@ pub(crate) async fn identity(
         store_host: SocketAddr::new(store_ip, port),
         resolved_ip: resolved.ip(),
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
+        fingerprint: fingerprint(&keys.store.store_path_root_dir),
     })
+}
+
+/// Stands for this folder on this machine. Unlike a stored id, it differs in a copy of the store. Unlike a random one, it survives a
+/// restart, so clients return even while the name servers are down. If it changes, clients ask them again.
+fn fingerprint(store: &Path) -> String {
+    let mut hasher = DefaultHasher::new();
+    rustix::system::uname().nodename().hash(&mut hasher);
+    address::own_ip().hash(&mut hasher);
+    store.canonicalize().ok().hash(&mut hasher);
+    if let Ok(folder) = store.metadata() {
+        (folder.ino(), folder.created().ok()).hash(&mut hasher);
+    }
+    format!("{:016x}", hasher.finish())
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
-//! How a proxy reaches the brokers of its own process: without a socket, because their advertised addresses may work only from outside.
+//! How a process reaches its own brokers, whose advertised addresses may work only from outside. A proxy uses pipes, and the other parts
+//! dial the listening sockets.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use minimq_common::config::Config;
 use minimq_remoting::address::reserve;
-use minimq_remoting::internal::{Dialer, PipeListener};
+use minimq_remoting::internal::{Dialer, LocalServer, PipeListener};
 
 use crate::base::{Identity, Mutex};
 use crate::config::BrokerConfig;
@@ -20,6 +21,7 @@ struct Entry {
     config: Arc<Config<BrokerConfig>>,
     listener: PipeListener,
     source_ip: IpAddr,
+    _ports: Vec<Arc<LocalServer>>,
 }
 
 impl LocalBrokers {
@@ -32,6 +34,7 @@ impl LocalBrokers {
             config: running.broker.config.clone(),
             listener: PipeListener::of(running.server()),
             source_ip: source_ip(identity.resolved_ip),
+            _ports: register_ports(running),
             identity,
         });
     }
@@ -49,6 +52,30 @@ impl LocalBrokers {
             Some(listener.connect(source_ip))
         })
     }
+}
+
+/// Registers the port for clients, and the one for slaves.
+fn register_ports(running: &Running) -> Vec<Arc<LocalServer>> {
+    let (broker, listening) = (&running.broker, running.local_addr());
+    let (identity, config) = (broker.identity.clone(), broker.config.clone());
+    let ip_in_rules = broker.access.is_some().then_some(identity.resolved_ip);
+    let ha_address = identity.ha_address.clone();
+    let mut ports = vec![LocalServer::register(
+        listening,
+        ip_in_rules,
+        move |address| {
+            address == identity.address || address == identity.address_in_routes(&config.get())
+        },
+    )];
+    if let Some(Ok(port)) = ha_address.rsplit(':').next().map(str::parse::<u16>) {
+        let listening = SocketAddr::new(listening.ip(), port);
+        ports.push(LocalServer::register(
+            listening,
+            ip_in_rules,
+            move |address| address == ha_address,
+        ));
+    }
+    ports
 }
 
 /// Where a socket of this machine would come from, so that `trustedProxies` means the same for an inner proxy and a separate one.

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::SerializeType;
+use minimq_remoting::internal::set_opener;
 use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials};
 
 use crate::admin::Admin;
 use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder};
 use crate::core::Core;
 use crate::credentials::CredentialsSource;
+use crate::dialling::Dialling;
 use crate::endpoint::{ENDPOINT, fetch_endpoint};
 use crate::error::{Error, Result};
 use crate::name_servers::NameServers;
@@ -34,6 +36,7 @@ pub struct ClientBuilder {
     serialize: Option<SerializeType>,
     connect_timeout: Duration,
     max_silence: Duration,
+    uses_local_addresses: bool,
     pub(crate) settings: Settings,
 }
 
@@ -46,13 +49,24 @@ impl Default for ClientBuilder {
             serialize: None,
             connect_timeout: Duration::from_secs(3),
             max_silence: ClientConfig::default().silence,
+            uses_local_addresses: false,
             settings: Settings::default(),
         }
     }
 }
 
+/// For a client that may be a part of a server. It does not dial the advertised addresses of its own process.
+pub fn builder_inside_server() -> ClientBuilder {
+    ClientBuilder {
+        uses_local_addresses: true,
+        ..ClientBuilder::default()
+    }
+}
+
 impl ClientBuilder {
     /// Name servers, `host:port` joined by `;`. The default is the environment variable `NAMESRV_ADDR`.
+    ///
+    /// The address of a gateway (the proxy's port, 8081) will do too. The client then dials no other address.
     pub fn name_servers(mut self, addrs: impl Into<String>) -> Self {
         self.name_servers = Some(addrs.into());
         self
@@ -200,7 +214,7 @@ impl ClientBuilder {
             features.need("http-lookup", ENDPOINT)?;
             addrs = fetch_endpoint(url, Duration::from_secs(3)).await?;
         }
-        let name_servers = NameServers::new(&addrs);
+        let name_servers = Arc::new(NameServers::new(&addrs));
         if name_servers.list().is_empty() {
             return Err(Error::NoNameServer);
         }
@@ -225,6 +239,11 @@ impl ClientBuilder {
         };
         let requests = Arc::new(BrokerRequests::default());
         let remoting = Remoting::with_requests(remoting, requests.clone())?;
+        let dialling = Dialling {
+            name_servers: name_servers.clone(),
+            uses_local_addresses: self.uses_local_addresses,
+        };
+        set_opener(&remoting, dialling);
         let core = Core::new(
             self.settings,
             name_servers,
@@ -385,7 +404,8 @@ impl Client {
 
     /// The present name servers.
     pub fn name_servers(&self) -> Vec<String> {
-        self.admin().name_servers()
+        let list = self.core.name_servers.list();
+        list.iter().map(ToString::to_string).collect()
     }
 
     /// Replaces the name servers.

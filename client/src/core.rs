@@ -87,7 +87,7 @@ pub(crate) struct Core {
     pub(crate) settings: Settings,
     pub(crate) client_id: String,
     pub(crate) remoting: Remoting,
-    pub(crate) name_servers: NameServers,
+    pub(crate) name_servers: Arc<NameServers>,
     pub(crate) routes: RouteTable,
     pub(crate) producers: DashMap<String, Arc<dyn ProducerMember>>,
     pub(crate) consumers: DashMap<String, Arc<dyn ConsumerMember>>,
@@ -113,7 +113,7 @@ pub(crate) struct Core {
 impl Core {
     pub(crate) fn new(
         settings: Settings,
-        name_servers: NameServers,
+        name_servers: Arc<NameServers>,
         client_id: String,
         ip: IpAddr,
         remoting: Remoting,

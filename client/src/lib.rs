@@ -98,6 +98,7 @@ mod core;
 mod credentials;
 mod delivery;
 mod delivery_builder;
+mod dialling;
 mod effects;
 mod endpoint;
 mod error;
@@ -109,6 +110,7 @@ mod fan_out;
 mod features;
 mod figures;
 mod filter;
+mod fingerprints;
 mod heartbeats;
 pub mod hooks;
 #[doc(hidden)]

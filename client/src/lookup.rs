@@ -43,6 +43,9 @@ impl Core {
         match answer.code {
             response::SUCCESS if !answer.body.is_empty() => {
                 let data = body_of(&addr, &answer, TopicRouteData::from_json)?;
+                self.name_servers
+                    .fingerprints
+                    .record_filter_servers(&data.filter_server_table);
                 Ok(Route::new(topic, data))
             }
             response::SUCCESS | response::TOPIC_NOT_EXIST => Err(Error::TopicNotFound {

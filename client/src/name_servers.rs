@@ -7,10 +7,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
+use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
 use minimq_remoting::Client as Remoting;
 use parking_lot::RwLock;
 
 use crate::error::{Error, Result};
+use crate::fingerprints::Fingerprints;
 use crate::random;
 
 /// How long a name server may take before the next one is asked too.
@@ -20,12 +24,14 @@ const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(crate) struct NameServers {
     state: RwLock<State>,
+    pub(crate) fingerprints: Fingerprints,
 }
 
 #[derive(Debug, Default)]
 struct State {
     list: Vec<Arc<str>>,
     chosen: usize,
+    behind_gateway: Option<Vec<Arc<str>>>,
 }
 
 impl NameServers {
@@ -52,6 +58,25 @@ impl NameServers {
         self.state.read().list.clone()
     }
 
+    /// The list in the order in which to try it.
+    pub(crate) fn chosen_first(&self) -> Vec<Arc<str>> {
+        let state = self.state.read();
+        let mut list = state.list.clone();
+        list.rotate_left(state.chosen);
+        list
+    }
+
+    /// The inner addresses of the name servers, if the last answer has come from a gateway.
+    pub(crate) fn behind_gateway(&self) -> Option<Vec<Arc<str>>> {
+        self.state.read().behind_gateway.clone()
+    }
+
+    /// Takes from an answer how the addresses in it are reached.
+    pub(crate) fn record(&self, answer: &Command) {
+        self.fingerprints.record(answer);
+        self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
+    }
+
     /// Sends a request to the chosen name server. If it fails or is slow, asks the others too, each once. The first
     /// answer counts, so the request must change nothing.
     pub(crate) async fn call(
@@ -65,15 +90,24 @@ impl NameServers {
             (state.list.clone(), state.chosen)
         };
         let mut unasked = (0..list.len()).map(|step| (first + step) % list.len());
+        let mut gateway_failure = None;
         let mut calls = FuturesUnordered::new();
         let mut last_error = None;
         loop {
             if let Some(at) = unasked.next() {
-                let call = remoting.call(&list[at], request.clone(), timeout);
+                let call = remoting.call(&list[at], as_lookup(request.clone()), timeout);
                 calls.push(async move { (at, call.await) });
             }
             match tokio::time::timeout(ASK_NEXT_AFTER, calls.next()).await {
                 Ok(Some((at, Ok(answer)))) => {
+                    self.record(&answer);
+                    // Another gateway may still reach the name servers.
+                    if answer.code == response::SERVICE_NOT_AVAILABLE
+                        && answer.ext.contains(GATEWAY_FIELD)
+                    {
+                        gateway_failure = Some((list[at].clone(), answer));
+                        continue;
+                    }
                     if at != first {
                         self.choose(&list[at]);
                     }
@@ -87,12 +121,12 @@ impl NameServers {
                 Err(_still_waiting) => {}
             }
         }
-        Err(
+        gateway_failure.ok_or_else(|| {
             last_error.map_or(Error::NoNameServer, |source| Error::NameServers {
                 tried: list.join(";"),
                 source,
-            }),
-        )
+            })
+        })
     }
 
     fn choose(&self, addr: &Arc<str>) {
@@ -101,6 +135,13 @@ impl NameServers {
             state.chosen = at;
         }
     }
+}
+
+/// Asks for inner addresses and for fingerprints. Servers that know neither ignore the fields.
+pub(crate) fn as_lookup(request: Command) -> Command {
+    request
+        .with_ext(KNOWS_GATEWAYS_FIELD, "true")
+        .with_ext(FINGERPRINTS_FIELD, "true")
 }
 
 fn parse(text: &str) -> Vec<Arc<str>> {

@@ -14,6 +14,7 @@ use minimq_protocol::header::{
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{Properties, PropertiesBuf, name};
 use minimq_protocol::{Command, crc};
+use minimq_remoting::internal::address_of;
 use minimq_remoting::{Answers, CloseReason, Connection, ServerRequests};
 
 use crate::clock::now_ms;
@@ -85,7 +86,10 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
             );
         }
         request::CHECK_TRANSACTION_STATE => {
-            check_transaction(core, command, answers.connection().peer())
+            // If the connection has ended, the broker asks again on the next one.
+            if let Some(broker) = address_of(&core.remoting, answers.connection()) {
+                check_transaction(core, command, &broker);
+            }
         }
         request::RESET_CONSUMER_CLIENT_OFFSET => {
             let header: ResetOffsetRequest = header(command)?;
@@ -154,7 +158,7 @@ fn answer_body(command: &Command, body: Vec<u8>, answers: &mut Answers<'_>) {
     answers.answer(command.id(), answer);
 }
 
-fn check_transaction(core: &Arc<Core>, command: &Command, peer: SocketAddr) {
+fn check_transaction(core: &Arc<Core>, command: &Command, peer: &str) {
     let message = match MessageView::parse(command.body.clone()) {
         Ok(message) => message,
         Err(error) => {

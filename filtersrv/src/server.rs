@@ -11,6 +11,7 @@ use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
 use minimq_filter_engine::{CompileError, Engine};
 use minimq_protocol::body::FilterServerStats;
+use minimq_remoting::internal::LocalServer;
 use minimq_remoting::{Client, ClientConfig, Server, ServerConfig, ServerHandle, TlsError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -67,6 +68,7 @@ pub struct Running {
     unlist: CancellationToken,
     registering: tokio::task::JoinHandle<()>,
     monitoring: Option<Monitoring>,
+    _port: Arc<LocalServer>,
 }
 
 impl FilterServer {
@@ -150,6 +152,7 @@ impl FilterServer {
         let unlist = CancellationToken::new();
         let registering = tokio::spawn(state.registration.clone().keep(unlist.clone()));
         let running = Running {
+            _port: state.register_port(server.local_addr()),
             server,
             state,
             unlist,
@@ -162,6 +165,13 @@ impl FilterServer {
 }
 
 impl State {
+    fn register_port(&self, listening: SocketAddr) -> Arc<LocalServer> {
+        let advertised = self.registration.address().to_owned();
+        let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
+        let ip_in_rules = ip.filter(|_| self.access.is_some());
+        LocalServer::register(listening, ip_in_rules, move |address| address == advertised)
+    }
+
     fn spawn_tasks(self: &Arc<Self>, repository: Option<Arc<Repository>>) {
         if let Some(access) = &self.access {
             tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));

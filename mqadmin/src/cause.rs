@@ -1,6 +1,7 @@
 //! Tells errors apart that share a result code. RocketMQ answers most refusals with code 1 or 16, so only the remark says what is wrong.
 //! No other module decides by the text of an error.
 
+use minimq_client::internal::WRONG_BROKER;
 use minimq_client::{CallError, Error, ErrorKind, SendError};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
@@ -9,6 +10,8 @@ use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 pub(crate) enum Cause {
     ConnectionClosed,
     Certificate,
+    /// An address leads to a broker of another cluster. The error names the remedy.
+    WrongBroker,
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0.
     UserDenied,
@@ -59,6 +62,9 @@ impl Cause {
         match error {
             CallError::Send(SendError::Closed { .. }) => Some(Self::ConnectionClosed),
             CallError::Connect { reason, .. } | CallError::BackingOff { reason, .. } => {
+                if reason.starts_with(WRONG_BROKER) {
+                    return Some(Self::WrongBroker);
+                }
                 reason.contains("certificate").then_some(Self::Certificate)
             }
             _ => None,

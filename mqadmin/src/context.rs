@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
+use minimq_client::internal::builder_inside_server;
 use minimq_client::{Admin, Client, Credentials, Error};
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::response;
@@ -51,15 +52,12 @@ pub(crate) struct Place {
 impl Context {
     /// Connects to the cluster that the options name, with their account.
     pub(crate) async fn connect(common: CommonArgs, tls: &TlsKeys) -> Result<Self, Failure> {
-        let servers = common
-            .name_servers
-            .clone()
-            .or_else(|| Some(common.saved.as_ref()?.name_servers.clone()))
-            .or_else(minimq_common::names::from_environment)
-            .unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
+        let servers = given_name_servers(&common).unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
         minimq_common::names::parse_list(&servers.replace(',', ";"))
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let mut builder = Client::builder().name_servers(servers).tls(tls.client());
+        let mut builder = builder_inside_server()
+            .name_servers(servers)
+            .tls(tls.client());
         if let Some(account) = credentials::find(&common)? {
             builder = builder.credentials(account);
         }
@@ -69,13 +67,21 @@ impl Context {
         Ok(Self::new(builder.build().await?, Rc::new(common)))
     }
 
+    /// Lets the client learn whether it was given a gateway, and which brokers are meant, before a command dials an address such as that
+    /// of `-b`. A failure is left to the command, which may need no name server.
+    pub(crate) async fn discover(&self) {
+        if given_name_servers(&self.common).is_some() {
+            let _ = self.admin.cluster_info().await;
+        }
+    }
+
     /// For a program that runs a command as a function.
     pub(crate) async fn without_options(
         name_servers: &str,
         tls: impl IntoIterator<Item = (String, String)>,
         account: Option<Credentials>,
     ) -> Result<Self, String> {
-        let mut builder = Client::builder()
+        let mut builder = builder_inside_server()
             .name_servers(name_servers)
             .tls(TlsKeys(tls.into_iter().collect()).client());
         if let Some(account) = account {
@@ -307,6 +313,14 @@ impl Context {
             ))
         })
     }
+}
+
+fn given_name_servers(common: &CommonArgs) -> Option<String> {
+    common
+        .name_servers
+        .clone()
+        .or_else(|| Some(common.saved.as_ref()?.name_servers.clone()))
+        .or_else(minimq_common::names::from_environment)
 }
 
 /// Brokers of one cluster or of all.

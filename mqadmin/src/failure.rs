@@ -338,6 +338,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
             "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
         }
         Cause::UserChange
+        | Cause::WrongBroker
         | Cause::KeyWithoutEffect
         | Cause::ArchiveUnreadable
         | Cause::Missing(Item::Other) => return None,

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::arguments::normalise;
-use crate::command::{CommandSpec, Outcome, is_own, name_of, takes_value};
+use crate::command::{CommandSpec, Mode, Outcome, is_own, name_of, takes_value};
 use crate::commands::nouns::{self, Noun};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
@@ -174,6 +174,9 @@ fn execute(call: &Call<'_>, common: CommonArgs, matches: &ArgMatches) -> Outcome
     let outcome = runtime.block_on(async {
         let tls = TlsKeys::of(&common)?;
         let cx = Context::connect(common, &tls).await?;
+        if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
+            cx.discover().await;
+        }
         let outcome = outcome_of(call.spec, &cx, matches).await;
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
             // A route goes with the last set that has it. If the sets cannot be read, the first failure says enough.

@@ -1,8 +1,9 @@
 //! [`Client`]: one connection for each address, made at the first request and shared by all callers.
 
+use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -17,6 +18,8 @@ use crate::connection::{Connection, Origin, RequestSerialize, RequestSigner};
 use crate::error::{CallError, CloseReason};
 use crate::in_memory::{self, Dialer};
 use crate::limits::Limits;
+use crate::local_servers::local_address;
+use crate::opener::{Attempt, NewConnection, Opener};
 use crate::registry::Registry;
 use crate::service::{ClientSide, NoServerRequests, ServerRequests};
 use crate::stream::{SocketOrPipe, Stream, uses_tls};
@@ -73,6 +76,7 @@ struct Inner {
     connector: Option<Connector>,
     /// Is asked before TCP.
     dialer: Option<Dialer>,
+    opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
 
@@ -88,8 +92,12 @@ struct Peer {
 struct Failures {
     in_a_row: u32,
     last: Option<(Instant, Arc<str>)>,
-    lookup: Lookup,
+    lookups: Lookups,
 }
+
+/// By the address that was dialled.
+#[derive(Default)]
+pub(crate) struct Lookups(HashMap<Arc<str>, Lookup>);
 
 /// The look-up of a host name that an earlier attempt left behind. It cannot be cancelled and occupies a blocking
 /// thread, so the next attempt waits for it: otherwise a silent DNS server would use up the threads that write files.
@@ -151,6 +159,7 @@ impl Client {
             connector,
             dialer,
             config,
+            opener: OnceLock::new(),
             peers: DashMap::new(),
         };
         Ok(Self {
@@ -176,11 +185,14 @@ impl Client {
                 let left = deadline.saturating_duration_since(Instant::now());
                 connection?.call(request, left).await
             }
-            Err(_) => Err(CallError::Timeout {
-                peer: addr.into(),
-                code,
-                timeout,
-            }),
+            Err(_) => Err(self
+                .inner
+                .recent_failure(addr)
+                .unwrap_or_else(|| CallError::Timeout {
+                    peer: addr.into(),
+                    code,
+                    timeout,
+                })),
         }
     }
 
@@ -223,7 +235,7 @@ impl Client {
                 });
             }
         }
-        match self.inner.connect(&peer.addr, &mut failures.lookup).await {
+        match self.open(addr, &mut failures.lookups).await {
             Ok(connection) => {
                 *failures = Failures::default();
                 *peer.live.lock() = Some(connection.clone());
@@ -240,6 +252,31 @@ impl Client {
                 })
             }
         }
+    }
+
+    async fn open(&self, addr: &str, lookups: &mut Lookups) -> Result<Connection, Arc<str>> {
+        let Some(opener) = self.inner.opener.get() else {
+            return self.dial(addr, lookups).await;
+        };
+        let attempt = Attempt {
+            client: self,
+            lookups,
+        };
+        opener.open(addr, attempt).await.map(NewConnection::accept)
+    }
+
+    pub(crate) async fn dial(
+        &self,
+        addr: &str,
+        lookups: &mut Lookups,
+    ) -> Result<Connection, Arc<str>> {
+        let addr: Arc<str> = addr.into();
+        let lookup = lookups.0.entry(addr.clone()).or_default();
+        self.inner.connect(&addr, lookup).await
+    }
+
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.inner.config.connect_timeout
     }
 
     /// Applies this client's TLS settings to a connection of another protocol.
@@ -265,6 +302,22 @@ impl Client {
     pub fn connections(&self) -> Vec<Connection> {
         self.inner.registry.connections()
     }
+}
+
+/// Has `opener` make the client's connections.
+///
+/// # Panics
+/// If the client has one already.
+pub fn set_opener(client: &Client, opener: impl Opener + 'static) {
+    let is_first = client.inner.opener.set(Box::new(opener)).is_ok();
+    assert!(is_first, "a client has one opener");
+}
+
+/// The address for which the client uses a connection. The socket's peer may be a gateway.
+pub fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
+    let mut peers = client.inner.peers.iter();
+    let peer = peers.find(|peer| peer.live().is_some_and(|live| live.id() == connection.id()))?;
+    Some(peer.addr.clone())
 }
 
 impl Peer {
@@ -304,13 +357,33 @@ impl Inner {
         }
     }
 
+    /// The last of several attempts to connect may be cut short, and then says less than the one before.
+    fn recent_failure(&self, addr: &str) -> Option<CallError> {
+        let peer = self.peer(addr);
+        let (at, reason) = peer.connecting.try_lock().ok()?.last.clone()?;
+        (at.elapsed() < self.config.backoff_max.saturating_mul(2)).then(|| CallError::Connect {
+            addr: addr.into(),
+            reason,
+        })
+    }
+
+    fn local_address(&self, addr: &str) -> Option<SocketAddr> {
+        match self.opener.get() {
+            Some(opener) if !opener.uses_local_addresses() => None,
+            _ => local_address(addr),
+        }
+    }
+
     async fn connect(&self, addr: &Arc<str>, lookup: &mut Lookup) -> Result<Connection, Arc<str>> {
         let connecting = async {
             if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
                 let peer = addr.parse().unwrap_or(in_memory::ADDRESS);
                 return Ok((SocketOrPipe::Right(pipe?), peer, in_memory::ADDRESS));
             }
-            let stream = TcpStream::connect(&*lookup.resolve(addr).await?).await?;
+            let stream = match self.local_address(addr) {
+                Some(local) => TcpStream::connect(local).await?,
+                None => TcpStream::connect(&*lookup.resolve(addr).await?).await?,
+            };
             stream.set_nodelay(true)?;
             watch_link(&stream, self.config.silence)?;
             let (peer, local) = (stream.peer_addr()?, stream.local_addr()?);

@@ -2,11 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
 use minimq_broker::internal::{LocalBrokers, StoreAccess};
 use minimq_broker::{Broker, BrokerConfig};
+use minimq_remoting::internal::LocalServer;
 
 use super::broker_keys::BrokerPlan;
 use super::catalog::wait_for_catch_up;
@@ -29,6 +31,8 @@ pub(super) struct Roles {
     /// The address by which the roles reach each other.
     inside: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
+    /// How the console and `--apply` reach them, which get the addresses for clients.
+    name_server_ports: Vec<Arc<LocalServer>>,
     /// Whether the name servers elect the masters.
     elects: bool,
     /// Masters and slaves.
@@ -60,6 +64,20 @@ impl Roles {
             .map(|port| SocketAddr::new(host, port).to_string())
             .collect();
         all.join(";")
+    }
+
+    fn register_name_server_ports(&mut self) {
+        let has_rules = self
+            .running_brokers()
+            .any(|running| running.broker.access.is_some());
+        for slot in &self.name_servers {
+            let advertised = SocketAddr::new(self.host, slot.address().port()).to_string();
+            self.name_server_ports.push(LocalServer::register(
+                slot.address(),
+                has_rules.then_some(self.host),
+                move |address| address == advertised,
+            ));
+        }
     }
 
     /// Records which brokers are masters now. `mqadmin electMaster` changes the roles permanently.
@@ -188,6 +206,7 @@ impl ClusterBuilder {
             host: self.advertised_host(),
             inside: super::inside(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
+            name_server_ports: Vec::new(),
             elects: self.elects_masters(),
             brokers: Vec::new(),
             local_brokers: LocalBrokers::default(),
@@ -207,6 +226,7 @@ impl ClusterBuilder {
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
         roles.note_masters();
+        roles.register_name_server_ports();
         wait_for_catch_up(roles.running_brokers()).await;
         let masters = Vec::from_iter(roles.running_brokers().filter(|one| is_master(one)));
         let name_servers = roles.name_servers_at(roles.inside);

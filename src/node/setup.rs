@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use minimq_broker::internal::Membership;
 use minimq_client::Client;
+use minimq_client::internal::builder_inside_server;
 use minimq_protocol::body::UserInfo;
 use minimq_protocol::internal::catalog::sets::Standing;
 
@@ -172,7 +173,7 @@ impl<'s> Setup<'s> {
 
 /// A client of the cluster that signs as this node.
 pub(super) async fn connect(settings: &Settings<'_>) -> minimq_client::Result<Client> {
-    let mut builder = Client::builder()
+    let mut builder = builder_inside_server()
         .name_servers(settings.place.name_server_list())
         .tls(settings.client_tls());
     if let Some(account) = settings.account() {

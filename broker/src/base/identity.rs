@@ -23,6 +23,8 @@ pub struct Identity {
     pub(crate) resolved_ip: IpAddr,
     /// Address that slaves copy the log from.
     pub ha_address: String,
+    /// Tells it from other brokers with the same names and address.
+    pub(crate) fingerprint: String,
 }
 
 impl Identity {

@@ -314,6 +314,7 @@ impl Host {
                 store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
                 resolved_ip: [127, 0, 0, 1].into(),
                 ha_address: format!("log:{node}"),
+                fingerprint: node.to_string(),
             },
             clock: self.clock.clone(),
             timings: environment.timings,

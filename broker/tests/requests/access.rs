@@ -300,7 +300,8 @@ async fn every_code_declares_what_it_needs_or_is_not_supported() {
         .chain(3000..=3100)
         .chain(31_000..=31_099)
         .chain(200_000..=200_200)
-        .chain(known);
+        // It is answered before any check.
+        .chain(known.filter(|code| *code != request::GET_BROKER_FINGERPRINT));
     for code in codes.filter(|code| !minimq_common::acl::is_declared(*code)) {
         let answer = broker.call(admin(Command::request(code))).await;
         assert_eq!(answer.code, 3, "declare {code} in common/src/acl/needs.rs");

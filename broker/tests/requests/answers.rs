@@ -235,6 +235,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::BEGIN_BACKUP, &[]),
     (request::BACK_UP_USERS, &[]),
     (request::GET_CATALOG_STANDING, &[]),
+    (request::GET_BROKER_FINGERPRINT, &[]),
     (request::GET_SET_SETTINGS, &[]),
     (request::JOIN_CATALOG, &[]),
     (request::READ_LOG, &["offset", "length"]),

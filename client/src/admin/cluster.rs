@@ -10,10 +10,12 @@ use minimq_protocol::header::{
     GetMetaDataResponse, RemoveMemberRequest, WipeWritePermOfBrokerRequest,
     WipeWritePermOfBrokerResponse,
 };
+use minimq_protocol::internal::gateway::GATEWAY_FIELD;
 
 use super::Admin;
-use crate::core::header_of;
+use crate::core::{body_of, header_of};
 use crate::error::Result;
+use crate::name_servers::as_lookup;
 
 impl Admin {
     /// Clusters and brokers (106).
@@ -33,9 +35,12 @@ impl Admin {
 
     /// The clusters and brokers that one name server knows.
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
-        let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
-        self.fetch(name_server, request, ClusterInfo::from_json)
-            .await
+        let request = as_lookup(Command::request(request::GET_BROKER_CLUSTER_INFO));
+        let answer = self.call(name_server, request).await?;
+        if self.core.name_servers.list().contains(&name_server.into()) {
+            self.core.name_servers.record(&answer);
+        }
+        body_of(name_server, &answer, ClusterInfo::from_json)
     }
 
     /// Addresses of all brokers, including slaves, of one cluster or of all.
@@ -72,6 +77,10 @@ impl Admin {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
+        // Behind a mapped port, the address that a leader has for itself may belong to another cluster.
+        if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
+            return Ok(Some(name_server.to_owned()));
+        }
         Ok(metadata.controller_leader_address.map(Into::into))
     }
 

@@ -1,7 +1,6 @@
 //! Progress of consumer groups, statistics, and whether a message was consumed.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use minimq_protocol::Command;
@@ -16,9 +15,6 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::name::{TIMER_TOPIC, TOOLS_CONSUMER_GROUP};
 use minimq_protocol::subscription::TagExpression;
-use minimq_remoting::address::reserve;
-use minimq_remoting::internal::is_loopback_alias;
-use tokio::net::lookup_host;
 
 use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
@@ -191,19 +187,18 @@ impl Admin {
         }
     }
 
-    /// A record names its broker by IP address, whereas a broker may register a host name.
     async fn set_of(&self, message: &Delivery) -> FoundSet {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
             return Ok(Some(named));
         }
-        let (store_host, is_only_set) = (message.record().store_host(), sets.len() == 1);
-        for set in sets.into_values() {
-            if is_only_set || has_member_at(&set, store_host).await {
-                return Ok(Some(set));
-            }
+        if sets.len() == 1 {
+            return Ok(sets.into_values().next());
         }
-        Ok(None)
+        let addr = self.broker_of_id(message.record().message_id()).await;
+        Ok(sets
+            .into_values()
+            .find(|set| set.broker_addrs.values().any(|member| *member == addr)))
     }
 
     async fn track(
@@ -282,17 +277,4 @@ impl Admin {
             None,
         ))
     }
-}
-
-async fn has_member_at(set: &BrokerData, wanted: SocketAddr) -> bool {
-    let is_on_this_machine = reserve(SocketAddr::new(wanted.ip(), 0)).is_ok();
-    for member in set.broker_addrs.values() {
-        let has_same_host = is_on_this_machine && is_loopback_alias(member).await;
-        if lookup_host(member).await.is_ok_and(|mut found| {
-            found.any(|addr| addr == wanted || has_same_host && addr.port() == wanted.port())
-        }) {
-            return true;
-        }
-    }
-    false
 }

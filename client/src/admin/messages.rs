@@ -102,8 +102,9 @@ pub struct PulledMessages {
 impl Admin {
     /// A message by the broker's id (33).
     pub async fn message_by_offset_id(&self, id: &str) -> Result<Delivery> {
-        let (addr, offset) = decode(id)?;
-        self.message_at(&addr, offset).await
+        let id = decode(id)?;
+        let addr = self.broker_of_id(id).await;
+        self.message_at(&addr, id.physical_offset).await
     }
 
     /// The message at a commit-log offset of a broker (33).
@@ -332,7 +333,7 @@ impl Admin {
         id: &str,
     ) -> Result<ConsumeMessageDirectlyResult> {
         let message = self.message(topic, id).await?;
-        let addr = message.record().store_host().to_string();
+        let addr = self.broker_of_id(message.record().message_id()).await;
         let offset_id = message.offset_id();
         let header = ConsumeMessageDirectlyResultRequest {
             consumer_group: group,
@@ -348,7 +349,7 @@ impl Admin {
     /// Delivers a message to a group once more (36), for example one of its dead letters. If the group fails again,
     /// the message becomes a dead letter again.
     pub async fn deliver_again(&self, group: &str, message: &Delivery) -> Result<()> {
-        let addr = message.record().store_host().to_string();
+        let addr = self.broker_of_id(message.record().message_id()).await;
         let id = message.id();
         let header = ConsumerSendMsgBackRequest {
             offset: message.record().physical_offset(),
@@ -390,7 +391,7 @@ impl Admin {
     /// for such messages.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;
-        let addr = message.record().store_host().to_string();
+        let addr = self.broker_of_id(message.record().message_id()).await;
         let offset_id = message.offset_id();
         let header = ResumeCheckHalfMessageRequest {
             msg_id: Some(&offset_id),
@@ -405,12 +406,11 @@ impl Admin {
 }
 
 /// The address and commit-log offset in an offset message id.
-fn decode(id: &str) -> Result<(String, i64)> {
-    let id: OffsetId = id.parse().map_err(|_| {
+fn decode(id: &str) -> Result<OffsetId> {
+    id.parse().map_err(|_| {
         Error::invalid(
             "message id",
             format!("{id} is not an id that a broker assigned"),
         )
-    })?;
-    Ok((id.host.to_string(), id.physical_offset))
+    })
 }

@@ -26,6 +26,7 @@ mod remains;
 mod remedies;
 mod retention;
 mod sets;
+pub(crate) mod store_hosts;
 mod timers;
 mod topics;
 mod traces;
@@ -113,11 +114,12 @@ impl Admin {
         self
     }
 
-    /// The name servers known.
+    /// The name servers known. Once a gateway has answered, they are those behind it.
     pub fn name_servers(&self) -> Vec<String> {
-        self.core
-            .name_servers
-            .list()
+        let servers = &self.core.name_servers;
+        servers
+            .behind_gateway()
+            .unwrap_or_else(|| servers.list())
             .iter()
             .map(|addr| addr.to_string())
             .collect()

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::admin::{MessageLookup, TrackState};
+use minimq_client::internal::registered_broker_of;
 use minimq_client::{Delivery, Message};
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::internal::dedup::DEDUP_ID;
@@ -444,7 +445,9 @@ async fn check_cluster(
     let Some(cluster) = &args.cluster else {
         return Ok(());
     };
-    let host = message.record().store_host().to_string();
+    let id = message.record().message_id();
+    let registered = registered_broker_of(&cx.admin, id).await;
+    let host = registered.unwrap_or_else(|| id.host.to_string());
     let places = cx.places(Some(cluster)).await?;
     if places
         .iter()

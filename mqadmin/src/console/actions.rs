@@ -67,7 +67,7 @@ impl Action {
         let consequence = consequence(self, site, fields).await?;
         let token = site.tokens.make()?;
         let line = self
-            .words(fields, &site.cx.admin.name_servers().join(";"))
+            .words(fields, &site.cx.client.name_servers().join(";"))
             .iter()
             .map(|word| quoted(word))
             .collect::<Vec<_>>()

@@ -74,7 +74,7 @@ impl Logins {
     }
 
     async fn connect(&self, account: Credentials) -> Result<Context, Refusal> {
-        let name_servers = self.anonymous.admin.name_servers().join(";");
+        let name_servers = self.anonymous.client.name_servers().join(";");
         let cx = Context::without_options(&name_servers, self.tls.0.clone(), Some(account));
         cx.await.map_err(|_| Refusal::WrongAccount)
     }

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
+use minimq_client::internal::registered_broker_of;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
@@ -34,9 +35,7 @@ pub(super) async fn with_id(cx: &Context, topic: &str, id: &str) -> Result<Vec<D
     let admin = &cx.admin;
     if let Ok(place) = id.parse::<OffsetId>() {
         // A broker's id contains its address. Only brokers of this cluster are asked: a link from elsewhere could name any address.
-        let addr = place.host.to_string();
-        let places = cx.places(None).await?;
-        if places.iter().any(|place| place.addr == addr) {
+        if let Some(addr) = registered_broker_of(admin, place).await {
             return Ok(vec![admin.message_at(&addr, place.physical_offset).await?]);
         }
     }

@@ -117,7 +117,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         page = page.refreshing(&request.path, &fields);
     }
     let status = page.status;
-    let name_servers = site.cx.admin.name_servers().join(", ");
+    let name_servers = site.cx.client.name_servers().join(", ");
     let text = page.frame(&name_servers).into_string();
     respond(status, "text/html; charset=utf-8", text).into()
 }

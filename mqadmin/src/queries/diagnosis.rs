@@ -473,7 +473,7 @@ async fn filter_servers(cx: &Context, places: &[Place], found: &mut Vec<Finding>
                 "address not reached",
                 format!("filter server {addr}"),
                 error.to_string(),
-                "see that mqfiltersrv runs and that its filterServerIP is an address that clients reach",
+                "see that mqfiltersrv runs and that its filterServerIP is an address that clients reach; behind mapped ports, give clients and -n the gateway (port 8081)",
             )),
             Err(_) => {}
             Ok(stats) => {

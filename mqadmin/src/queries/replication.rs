@@ -1,5 +1,11 @@
 //! The members of replica sets, as the name servers know them.
 
+use std::collections::BTreeSet;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
+
 use super::answers::is_foreign;
 use crate::context::{Context, places};
 use crate::failure::Failure;
@@ -12,17 +18,33 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
         None => cx.admin.name_servers(),
     };
     let mut reasons = Vec::new();
-    for server in servers {
-        match cx.admin.leading_name_server(&server).await {
+    for server in &servers {
+        match cx.admin.leading_name_server(server).await {
+            Ok(Some(leader)) if !servers.contains(&leader) && have_other_brokers(cx, server, &leader).await => reasons.push(format!(
+                "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
+            )),
             Ok(Some(leader)) => return Ok(leader),
             Ok(None) => reasons.push(format!("{server} knows no leader: fewer than half of controllerDLegerPeers agree")),
             Err(error) if is_foreign(&error) => reasons.push(format!(
                 "{server} does not agree with others on masters: it has no enableControllerInNamesrv=true"
             )),
-            Err(error) => reasons.push(Failure::describe_error_at(&server, &error)),
+            Err(error) => reasons.push(Failure::describe_error_at(server, &error)),
         }
     }
     Err(Failure::Refused(reasons.join("; ")))
+}
+
+/// Whether both name servers know brokers, and have none in common.
+async fn have_other_brokers(cx: &Context, first: &str, second: &str) -> bool {
+    let brokers_at = async |server: &str| {
+        let lookup =
+            Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(FINGERPRINTS_FIELD, "true");
+        let answer = cx.admin.raw(server, lookup).await;
+        let brokers = answer.iter().flat_map(fingerprints_in);
+        BTreeSet::from_iter(brokers.map(|(_, fingerprint)| fingerprint.to_owned()))
+    };
+    let (first, second) = tokio::join!(brokers_at(first), brokers_at(second));
+    !first.is_empty() && !second.is_empty() && first.is_disjoint(&second)
 }
 
 /// Describes the members of elected sets that are not registered. A set without any registered member counts for every

@@ -4,28 +4,35 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::files::{Renewed, read_chain, read_key, read_roots};
 use super::verify::AnyClient;
 use super::{Chain, ClientAuth, ServerTls, TlsError, TlsMode, needed, provider, server_name};
+use crate::address::plain;
+use crate::is_due;
 use crate::stream::Stream;
 
 /// First byte of a TLS connection; a plain frame begins with 0.
 const HANDSHAKE: u8 = 0x16;
+/// A port logs at most one client without TLS in this time, because such clients connect again and again.
+const PLAIN_CLIENT_LOG: Duration = Duration::from_secs(60);
 
 /// Makes a [`Stream`] of each new connection.
 pub struct Acceptor {
     settings: ServerTls,
     is_grpc: bool,
     config: Renewed<Configs>,
+    plain_client_logged: Mutex<Option<Instant>>,
 }
 
 struct Configs {
@@ -87,6 +94,7 @@ impl Acceptor {
             settings,
             is_grpc,
             config,
+            plain_client_logged: Mutex::default(),
         })))
     }
 
@@ -109,12 +117,29 @@ impl Acceptor {
             };
         }
         if self.settings.mode == TlsMode::Enforcing {
+            self.log_plain_client(&stream, first[0])?;
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a plain connection where only TLS is allowed",
             ));
         }
         Ok(Stream::Plain(stream))
+    }
+
+    /// The client sees only a closed connection.
+    fn log_plain_client(&self, stream: &TcpStream, first_byte: u8) -> io::Result<()> {
+        let (peer, port) = (plain(stream.peer_addr()?), stream.local_addr()?.port());
+        // `minimq probe` tries a plain GET before it uses TLS.
+        let is_probe = first_byte == b'G' && peer.ip().is_loopback();
+        if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG) {
+            tracing::warn!(
+                %peer, port,
+                "a client without TLS was turned away: turn TLS on there (mqadmin: --tls-ca FILE; Java: -Dtls.enable=true; Spring Boot: \
+                 rocketmq.producer.tls-enable=true, and tlsEnable of each listener; HTTP: https://), or admit such clients with \
+                 tls.server.mode=permissive"
+            );
+        }
+        Ok(())
     }
 }
 

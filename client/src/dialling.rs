@@ -1,0 +1,146 @@
+//! How the address of a server becomes a connection. If the client was given a gateway, addresses are only names, and the gateway
+//! connects to them. Otherwise the client dials them, and checks that it has reached the broker that its name servers mean.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use minimq_protocol::Command;
+use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::fingerprint::{FINGERPRINT_FIELD, fingerprints_in};
+use minimq_protocol::internal::gateway::SERVER_FIELD;
+use minimq_remoting::internal::{Attempt, NewConnection, Opened, Opener};
+use minimq_remoting::{CallError, Client as Remoting};
+
+use crate::name_servers::{NameServers, as_lookup};
+
+/// Begins the reason for which a connection to another cluster's broker fails.
+pub const WRONG_BROKER: &str = "another broker than the registered one answers";
+
+/// Shorter than the time limits of requests, so that a silent name server does not hide the reason of a refusal.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Dialling {
+    pub(crate) name_servers: Arc<NameServers>,
+    pub(crate) uses_local_addresses: bool,
+}
+
+impl Opener for Dialling {
+    fn open<'a>(&'a self, addr: &'a str, mut attempt: Attempt<'a>) -> BoxFuture<'a, Opened> {
+        Box::pin(async move {
+            if self.name_servers.list().contains(&addr.into()) {
+                attempt.dial(addr).await
+            } else if self.name_servers.behind_gateway().is_some() {
+                self.through_gateway(addr, attempt).await
+            } else {
+                self.directly(addr, attempt).await
+            }
+        })
+    }
+
+    fn uses_local_addresses(&self) -> bool {
+        self.uses_local_addresses
+    }
+}
+
+impl Dialling {
+    async fn through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+        let mut failures = Vec::new();
+        for gateway in self.name_servers.chosen_first() {
+            match select_server(&gateway, addr, &mut attempt).await {
+                Ok(connection) => return Ok(connection),
+                Err(reason) => failures.push(format!("through the gateway {gateway}: {reason}")),
+            }
+        }
+        Err(failures.join("; ").into())
+    }
+
+    async fn directly(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+        let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
+        let fingerprints = &self.name_servers.fingerprints;
+        if fingerprints.expected_at(addr).is_some() {
+            let is_meant = self.is_meant(addr, &connection, remoting).await;
+            if !is_meant.map_err(|error| error.to_string())? {
+                return Err(self.wrong_broker(addr));
+            }
+        } else if let Some(broker) = fingerprints.owner_of(addr)
+            // A filter server runs beside its broker, so both addresses lead to the same cluster.
+            && remoting.connection(&broker).is_none()
+            && let Ok(probe) = attempt.dial(&broker).await
+            && let Ok(false) = self.is_meant(&broker, &probe, remoting).await
+        {
+            return Err(self.wrong_broker(&broker));
+        }
+        Ok(connection)
+    }
+
+    /// Whether the connection leads to the broker that has registered this address.
+    async fn is_meant(
+        &self,
+        addr: &str,
+        connection: &NewConnection,
+        remoting: &Remoting,
+    ) -> Result<bool, CallError> {
+        let question = Command::request(request::GET_BROKER_FINGERPRINT);
+        let answer = connection.call(question).await?;
+        let found = answer.ext.get(FINGERPRINT_FIELD);
+        let expected = self.name_servers.fingerprints.expected_at(addr);
+        Ok(found == expected.as_deref() || self.is_registered(addr, found, remoting).await)
+    }
+
+    /// The broker may have been restored, moved or downgraded since the last route, and not every name server may know that yet.
+    async fn is_registered(&self, addr: &str, found: Option<&str>, remoting: &Remoting) -> bool {
+        let servers = self.name_servers.list();
+        let lookup = as_lookup(Command::request(request::GET_BROKER_CLUSTER_INFO));
+        let mut answers = FuturesUnordered::new();
+        for server in &servers {
+            answers.push(remoting.call(server, lookup.clone(), CONFIRMATION_TIMEOUT));
+        }
+        while let Some(answer) = answers.next().await {
+            if let Ok(answer) = answer
+                && confirms(&answer, addr, found)
+            {
+                self.name_servers.fingerprints.forget(addr);
+                self.name_servers.fingerprints.record(&answer);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn wrong_broker(&self, addr: &str) -> Arc<str> {
+        let servers = self.name_servers.list().join(";");
+        format!(
+            "{WRONG_BROKER} at {addr}, so nothing was sent to it. Behind mapped ports or a tunnel, give the address of the cluster's \
+             gateway (its port 8081) instead of {servers}, or set brokerIP1 and listenPort to what clients dial"
+        )
+        .into()
+    }
+}
+
+async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> Opened {
+    let connection = attempt.dial(gateway).await?;
+    let selection = Command::request(request::SELECT_SERVER).with_ext(SERVER_FIELD, addr);
+    match connection.call(selection).await {
+        Ok(answer) if answer.code == response::SUCCESS => Ok(connection),
+        Ok(refusal) => Err(refusal.remark().into()),
+        Err(error) => Err(error.to_string().into()),
+    }
+}
+
+/// Whether a list of clusters has this address, with this fingerprint or without any.
+fn confirms(clusters: &Command, addr: &str, found: Option<&str>) -> bool {
+    match fingerprints_in(clusters).find(|(listed, _)| *listed == addr) {
+        Some((_, registered)) => found == Some(registered),
+        None => ClusterInfo::from_json(&clusters.body).is_ok_and(|info| has_broker_at(&info, addr)),
+    }
+}
+
+pub(crate) fn has_broker_at(info: &ClusterInfo, addr: &str) -> bool {
+    let sets = info.broker_addr_table.values();
+    sets.flat_map(|set| set.broker_addrs.values())
+        .any(|member| member == addr)
+}

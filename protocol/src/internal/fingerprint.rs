@@ -1,0 +1,26 @@
+//! Tells apart brokers that have equal names and advertise the same address, as two containers on one machine do. A broker registers its
+//! fingerprint, and the name servers give it to clients, which compare it with that of the broker that they reach.
+//! This guards against mistakes, not against attacks.
+
+use crate::Command;
+
+/// In a registration, and in the answer to `GET_BROKER_FINGERPRINT`.
+pub const FINGERPRINT_FIELD: &str = "fingerprint";
+
+/// In a request for a route or the clusters, it asks for the brokers' fingerprints. In the answer, it lists them.
+pub const FINGERPRINTS_FIELD: &str = "fingerprints";
+
+/// Adds pairs of an address and a fingerprint to an answer.
+pub fn with_fingerprints<'a>(
+    answer: Command,
+    brokers: impl Iterator<Item = (&'a String, &'a String)>,
+) -> Command {
+    let pairs = brokers.map(|(address, fingerprint)| format!("{address}={fingerprint}"));
+    answer.with_ext(FINGERPRINTS_FIELD, &Vec::from_iter(pairs).join(";"))
+}
+
+/// The pairs that [`with_fingerprints`] has added.
+pub fn fingerprints_in(answer: &Command) -> impl Iterator<Item = (&str, &str)> {
+    let list = answer.ext.get(FINGERPRINTS_FIELD).unwrap_or_default();
+    list.split(';').filter_map(|pair| pair.split_once('='))
+}

@@ -1,0 +1,67 @@
+//! Lets the owner of a [`Client`] decide how an address is reached, and make the first requests of each connection.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use minimq_protocol::Command;
+
+use crate::client::Lookups;
+use crate::{CallError, Client, CloseReason, Connection};
+
+/// A connection, or the reason why there is none.
+pub type Opened = Result<NewConnection, Arc<str>>;
+
+/// Makes the connections of a client.
+pub trait Opener: Send + Sync {
+    /// Requests to `addr` wait until this returns, so it must make none through the client.
+    fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, Opened>;
+
+    /// Whether servers of this process are dialled at their [local addresses](crate::internal::local_address).
+    fn uses_local_addresses(&self) -> bool;
+}
+
+/// An attempt to reach one address.
+pub struct Attempt<'a> {
+    /// For requests to other addresses.
+    pub client: &'a Client,
+    pub(crate) lookups: &'a mut Lookups,
+}
+
+impl Attempt<'_> {
+    /// Connects to any address, with the client's settings.
+    pub async fn dial(&mut self, addr: &str) -> Opened {
+        Ok(NewConnection {
+            connection: self.client.dial(addr, self.lookups).await?,
+            timeout: self.client.connect_timeout(),
+            is_accepted: false,
+        })
+    }
+}
+
+/// A connection that the client's callers cannot use yet. Dropping it closes it.
+pub struct NewConnection {
+    connection: Connection,
+    timeout: std::time::Duration,
+    is_accepted: bool,
+}
+
+impl NewConnection {
+    /// Makes a request, within the time limit for connecting.
+    pub async fn call(&self, request: Command) -> Result<Command, CallError> {
+        self.connection.call(request, self.timeout).await
+    }
+
+    pub(crate) fn accept(mut self) -> Connection {
+        self.is_accepted = true;
+        self.connection.clone()
+    }
+}
+
+impl Drop for NewConnection {
+    fn drop(&mut self) {
+        if !self.is_accepted {
+            self.connection
+                .close(CloseReason::Requested("given up before its first use"));
+        }
+    }
+}
