@@ -109,6 +109,9 @@ impl Broker {
     }
 
     fn check_risks(&self, problems: &mut ProblemList) {
+        for warning in self.filters.mismatch_warnings() {
+            problems.add(Warning, Kind::Filters, Some(warning));
+        }
         problems.add(Warning, Kind::Disk, disk_warning(&self.store));
         problems.add(Warning, Kind::Store, self.scrub.warning(&self.store));
         problems.add(Warning, Kind::Replication, self.role.warning(&self.config));

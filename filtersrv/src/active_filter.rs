@@ -61,7 +61,7 @@ pub(crate) struct ActiveFilter {
     /// `None` if a consumer has uploaded it.
     pub(crate) deployment: Option<Arc<Deployment>>,
     pub(crate) reads_bodies: bool,
-    code: Code,
+    pub(crate) code: Code,
     slot: Slot,
     statistics: Mutex<Statistics>,
     back_off: Mutex<BackOff>,

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use minimq_filter_engine::internal::Explained;
 use minimq_filter_engine::{Instance, InstanceError};
+use minimq_protocol::internal::sql::MismatchTally;
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::name::UNIQ_KEY;
 use tokio::sync::Semaphore;
@@ -69,6 +70,8 @@ pub(crate) struct Batch {
     pub(crate) kept: Vec<Bytes>,
     /// For each message before the end, `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
+    /// Empty for a module.
+    pub(crate) mismatches: MismatchTally,
     /// How it ended.
     pub(crate) end: End,
     /// Whether any message was decided.
@@ -138,6 +141,7 @@ struct Collected<'b> {
     room: u64,
     verdicts: String,
     counts: Counts,
+    mismatches: MismatchTally,
 }
 
 impl Collected<'_> {
@@ -180,6 +184,7 @@ fn run(
         room: most,
         verdicts: String::new(),
         counts: Counts::default(),
+        mismatches: MismatchTally::default(),
     };
     let end = run_all(filter, slot, &mut collected, policy, times);
     filter.took(begin.elapsed());
@@ -200,6 +205,7 @@ fn run(
     Batch {
         kept,
         verdicts: collected.verdicts,
+        mismatches: collected.mismatches,
         end,
         decided,
     }
@@ -247,7 +253,7 @@ fn run_all(
             if times.message.is_some() && evaluator.may_overrun(view) {
                 return End::Undecided(view.queue_offset());
             }
-            let verdict = evaluator.keeps(view);
+            let verdict = evaluator.keeps(view, &mut collected.mismatches);
             if times.message.is_some() && verdict.as_ref().is_err_and(EvaluationError::is_timeout) {
                 return End::Undecided(view.queue_offset());
             }

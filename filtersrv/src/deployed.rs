@@ -9,7 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
-use minimq_protocol::internal::sql::WhereExpression;
+use minimq_protocol::internal::sql::{MismatchReport, WhereExpression};
 use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL};
 use minimq_remoting::{Answers, ServerRequests};
 use tokio::time::{Instant, timeout_at};
@@ -71,7 +71,7 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let attachment = attachment.transpose().map_err(text)?;
     let compiled = match attachment.as_ref().and_then(FilterAttachment::expression) {
         Some(expression) => Code::Expression(Expression {
-            compiled: WhereExpression::parse(expression).map_err(text)?,
+            compiled: WhereExpression::parse_attached(expression).map_err(text)?,
             max_body: state.engine.config().max_body_size,
         }),
         None => {
@@ -165,6 +165,12 @@ async fn judge(state: &State, command: &Command) -> Result<Command, String> {
     let mut answer = Command::response_to(command, response::SUCCESS).with_header(&header);
     if !filter.reads_bodies {
         answer.ext.push(IGNORES_BODIES, "true");
+    }
+    if let Some(report) = filter.code.mismatches(&batch.mismatches) {
+        answer.ext.push(
+            MismatchReport::FIELD,
+            &String::from_utf8_lossy(&report.to_wire()),
+        );
     }
     Ok(answer.with_body(Vec::from_iter(lines).join("\n")))
 }

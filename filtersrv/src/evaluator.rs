@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use minimq_filter_engine::internal::{self as engine, Explained};
 use minimq_filter_engine::{Batch, Failure, Filter, FilterHash};
-use minimq_protocol::internal::sql::{UnreadableBody, WhereExpression};
+use minimq_protocol::internal::sql::{
+    MismatchReport, MismatchTally, UnreadableBody, WhereExpression,
+};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
@@ -46,6 +48,14 @@ impl Code {
         }
     }
 
+    /// `None` for a module.
+    pub(crate) fn mismatches(&self, tally: &MismatchTally) -> Option<MismatchReport> {
+        match self {
+            Self::Module(_) => None,
+            Self::Expression(expression) => Some(expression.compiled.mismatches(tally)),
+        }
+    }
+
     pub(crate) fn reads_bodies(&self) -> bool {
         match self {
             Self::Module(module) => engine::reads_bodies(module),
@@ -76,11 +86,15 @@ pub(crate) enum Evaluator<'f> {
 }
 
 impl Evaluator<'_> {
-    pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, EvaluationError> {
+    pub(crate) fn keeps(
+        &mut self,
+        message: &MessageView,
+        mismatches: &mut MismatchTally,
+    ) -> Result<bool, EvaluationError> {
         match self {
             Self::Module(batch) => engine::run(batch, message).map_err(EvaluationError::Module),
             Self::Expression(Expression { compiled, max_body }) => {
-                Ok(compiled.keeps(message, *max_body)?)
+                Ok(compiled.keeps(message, *max_body, mismatches)?)
             }
         }
     }

@@ -19,3 +19,4 @@ mod rules_golden;
 mod support;
 mod usual_send;
 mod where_expressions;
+mod where_sqlite;

@@ -2,7 +2,8 @@
 
 use minimq_protocol::compression::CompressionType;
 use minimq_protocol::internal::sql::{
-    MAX_BODY_DEPTH, MAX_DEPTH, MAX_WHERE_LENGTH, Selector, UnreadableBody, WhereExpression,
+    MAX_BODY_DEPTH, MAX_DEPTH, MAX_WHERE_LENGTH, MismatchReport, MismatchTally, Selector,
+    UnreadableBody, WhereExpression,
 };
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::sys_flag::message::COMPRESSED;
@@ -31,9 +32,13 @@ fn message(body: &[u8], sys_flag: i32) -> MessageView {
     MessageView::parse(record.encode().unwrap()).unwrap()
 }
 
-fn keeps(expression: &str, body: impl AsRef<[u8]>) -> Result<bool, UnreadableBody> {
+pub(crate) fn keeps(expression: &str, body: impl AsRef<[u8]>) -> Result<bool, UnreadableBody> {
     let compiled = WhereExpression::parse(expression).expect(expression);
-    compiled.keeps(&message(body.as_ref(), 0), usize::MAX)
+    compiled.keeps(
+        &message(body.as_ref(), 0),
+        usize::MAX,
+        &mut MismatchTally::default(),
+    )
 }
 
 const ORDER: &str = r#" { "order": {"total": 100.5, "id": 9007199254740993, "gift": true, "coupon": null},
@@ -132,7 +137,7 @@ fn a_mistake_is_refused_with_its_position() {
         ("$.a >", 5),
         ("$.age > 5d", 9),
         ("$..a = 1", 2),
-        ("$.a[*] = 1", 4),
+        ("$.a[**] = 1", 5),
         ("$.a[-1] = 1", 4),
         ("$.a[1 = 1", 5),
         ("$.a.0 = 1", 4),
@@ -238,7 +243,6 @@ fn an_unreadable_body_is_an_error_once_a_path_is_reached() {
         (b"hello", 0),
         (b"{\"a\":1", 6),
         (b"{\"a\":1} x", 8),
-        (b"\"\xff\"", 1),
     ] {
         assert_eq!(keeps("$.a IS NULL", body), Err(UnreadableBody::NotJson(at)));
         assert_eq!(keeps("format = 'json' AND $.a = 1", body), Ok(false));
@@ -269,9 +273,12 @@ fn a_compressed_body_is_read_up_to_the_limit() {
             &kind.compress(ORDER.as_bytes(), 5).unwrap(),
             COMPRESSED | kind.sys_flag(),
         );
-        assert_eq!(expression.keeps(&message, ORDER.len()), Ok(true));
+        assert_eq!(
+            expression.keeps(&message, ORDER.len(), &mut MismatchTally::default()),
+            Ok(true)
+        );
         assert!(matches!(
-            expression.keeps(&message, ORDER.len() - 1),
+            expression.keeps(&message, ORDER.len() - 1, &mut MismatchTally::default()),
             Err(UnreadableBody::Compression(_))
         ));
     }
@@ -300,9 +307,207 @@ fn a_damaged_body_is_json_exactly_if_serde_json_says_so() {
     }
 }
 
+#[test]
+fn a_body_in_another_encoding_is_called_that() {
+    for body in [&b"\"\xff\""[..], b"{\0}\0"] {
+        assert_eq!(keeps("$.a IS NULL", body), Err(UnreadableBody::NotUtf8(1)));
+    }
+}
+
+const CART: &str = r#"{"tags": [ "vip" , "gift" ], "none": [ ], "total": "250.00", "shop": 17, "paid": true, "sizes": [1, 9],
+    "created": "2026-12-30T10:00:00Z", "shipped": "2026-12-31", "city": "K\u00f6ln", "rate": "5%", "stock": { "a" : 0 , "b" : 4 },
+    "items": [{"sku": "old", "s\u006bu": "A1", "price": " 9.5", "parts": [[1], [2, 3]]}, {"sku": "B2"}]}"#;
+
+#[test]
+fn elements_lengths_dates_patterns_and_casts_are_compared() {
+    for condition in [
+        "$.tags[*] = 'vip' AND 'gift' = $.tags[*] AND $.tags[*] <> 'vip'",
+        "NOT $.tags[*] = 'test' AND NOT $.none[*] = 1 AND NOT $.no[*] = 1 AND NOT $.no[*] IS NULL",
+        "$.items[*].sku IN ('A1', 'C3') AND $.items[0].sku = 'A1' AND NOT $.items[*].sku = 'old'",
+        "$.items[*].parts[*][*] = 3 AND $.items[*].parts[*][1] = 3 AND $.items[*].price IS NULL",
+        "NOT $.sizes[*] BETWEEN 2 AND 8 AND $.sizes[*] NOT BETWEEN 0 AND 8 AND -$.sizes[*] = -9",
+        "$.stock[*] = 4 AND $.shop[*] = 17 AND $.paid[*]",
+        "LENGTH($.tags) = 2 AND length($.none) = 0 AND LENGTH($.no) IS NULL",
+        "LENGTH($.city) IN (4) AND LENGTH($.stock) = LENGTH($.items[*].parts)",
+        "$.created BETWEEN '2026-12-30' AND '2026-12-31' AND TAGS > 'a'",
+        "CAST($.shipped AS TEXT) > $.created AND ($.shipped > $.created) IS NULL",
+        "$.city LIKE 'K_ln' AND $.city NOT LIKE 'k%' AND $.rate LIKE '_!%' ESCAPE '!'",
+        "CAST($.total AS NUMBER) = 250 AND cast($.items[*].price as decimal) > 9",
+        "CAST($.city AS NUMBER) IS NULL AND CAST($.shop AS TEXT) LIKE '1_'",
+        "like IS NULL AND cast IS NULL AND length IS NULL AND escape IS NULL AND as IS NULL",
+    ] {
+        assert_eq!(keeps(condition, CART), Ok(true), "{condition}");
+        assert_eq!(
+            keeps(&format!("NOT ({condition})"), CART),
+            Ok(false),
+            "{condition}"
+        );
+    }
+    assert_eq!(
+        keeps("$[*] = 1", " [0, 1e9999999999]"),
+        Err(UnreadableBody::Number(5))
+    );
+}
+
+#[test]
+fn what_would_mislead_or_take_too_long_is_refused() {
+    for (text, reason) in [
+        ("$.a[*] = $.b[*]", "only one side"),
+        ("$.a IN ($.b[*])", "compare it with ="),
+        ("1 BETWEEN $.a[*] AND 2", "on the left"),
+        ("$.a BETWEEN 'b' AND 'a'", "lower bound"),
+        ("$.a.size() = 1", "LENGTH(path)"),
+        ("lower($.a) = 'a'", "only functions"),
+        ("CAST($.a AS INTEGER) = 1", "AS NUMBER"),
+        ("CAST($.a AS NUMBER) = '1'", "another type"),
+        ("CAST($.a AS TEXT) > 1", "no order"),
+        ("LENGTH($.a) CONTAINS '1'", "only a text"),
+        (r"$.a LIKE 'a\_'", "needs ESCAPE"),
+        ("$.a LIKE 'a!' ESCAPE '!'", "must stand before"),
+        (r"$['gr\u00f6\u00dfe'] = 1", "no escapes"),
+        (r#"$."a\/b" = 1"#, "no escapes"),
+        (&format!("$ LIKE '{}'", "_".repeat(128)), "at most 127"),
+        (&format!("${}", "[*]".repeat(9)), "more than 8"),
+        (&"CAST(".repeat(800), "nested deeper"),
+    ] {
+        let error = WhereExpression::parse(text).unwrap_err().to_string();
+        assert!(error.contains(reason), "{text}: {error}");
+    }
+    for text in [
+        "a LIKE 'x'",
+        "a > 'x'",
+        "LENGTH(a) = 1",
+        "CAST(a AS NUMBER) = 1",
+    ] {
+        assert!(Selector::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn an_attached_expression_keeps_its_literal_backslash() {
+    let attached = WhereExpression::parse_attached(r"$['C:\temp'] = 1").unwrap();
+    let message = message(br#"{"C:\\temp": 1}"#, 0);
+    assert_eq!(
+        attached.keeps(&message, usize::MAX, &mut MismatchTally::default()),
+        Ok(true)
+    );
+}
+
+/// Backtracking, or evaluating the other side for each element, would take hours.
+#[test]
+fn patterns_and_wildcards_take_linear_time_up_to_a_limit() {
+    let body = format!(
+        r#"{{"text":"{}","list":[[[[[[[[{}0]]]]]]]]}}"#,
+        "a".repeat(1 << 18),
+        "0,".repeat(1 << 16)
+    );
+    let like = format!("$.text LIKE '{}b'", "%a_".repeat(63));
+    assert_eq!(
+        keeps(&format!("$.list{} = ({like})", "[*]".repeat(8)), body),
+        Ok(false)
+    );
+    let body = format!("\"{}\"", "a".repeat(1_000_000));
+    let passes = |count| keeps(&vec!["$ LIKE 'b'"; count].join(" OR "), &body);
+    assert_eq!(passes(200), Ok(false));
+    assert_eq!(passes(201), Err(UnreadableBody::TooManySteps));
+}
+
+/// The mismatches in two carts, and the absences.
+fn hints(text: &str) -> (MismatchReport, Vec<String>) {
+    let expression = WhereExpression::parse(text).unwrap();
+    let mut tally = MismatchTally::default();
+    for body in [CART, CART] {
+        expression
+            .keeps(&message(body.as_bytes(), 0), usize::MAX, &mut tally)
+            .unwrap();
+    }
+    (expression.mismatches(&tally), expression.absences(&tally))
+}
+
+#[test]
+fn a_mismatch_is_counted_once_a_message_with_its_path_type_and_remedy() {
+    for (text, path, found, remedy) in [
+        (
+            "$.total > 100",
+            "$.total",
+            "text",
+            "CAST($.total AS NUMBER)",
+        ),
+        ("$.shop < $.total", "$.total", "text", "AS NUMBER"),
+        (
+            "$.total NOT BETWEEN 1 AND 2",
+            "$.total",
+            "text",
+            "AS NUMBER",
+        ),
+        ("$.total <> 250", "$.total", "text", "AS NUMBER"),
+        ("-$.total < 0", "$.total", "text", "AS NUMBER"),
+        (
+            "$.shop IN ('17', '18')",
+            "$.shop",
+            "number",
+            "without quotes",
+        ),
+        ("$.shop LIKE '1%'", "$.shop", "number", "AS TEXT"),
+        ("$.shop", "$.shop", "number", "$.shop = 1"),
+        ("$.paid = 'true'", "$.paid", "boolean", "= TRUE"),
+        ("$.tags NOT CONTAINS 'x'", "$.tags", "array", "$.tags[*]"),
+        ("$.tags[*] > 1", "$.tags[*]", "text", "no number"),
+        ("$.items.sku IS NULL", "$.items", "array", "$.items[*].sku"),
+        ("$.items.length > 1", "$.items", "array", "LENGTH($.items)"),
+        (
+            "$.items[*].parts.a = 1",
+            "$.items[*].parts",
+            "array",
+            "parts[*].a",
+        ),
+        ("$.stock = 1", "$.stock", "object", "its fields"),
+        ("$[0].shop = 1", "$", "object", "leave out [0]"),
+        ("$.city.zip = 1", "$.city", "text", "JSON twice"),
+        ("$.shipped > $.created", "$.shipped", "text", "AS TEXT"),
+        ("CAST($.rate AS NUMBER) > 1", "$.rate", "text", "no number"),
+        ("TAGS > 1", "TAGS", "text", "no number"),
+        ("total > 100", "total", "missing", "$.total"),
+        ("$.city = Bonn", "Bonn", "missing", "'Bonn'"),
+    ] {
+        let (report, absences) = hints(text);
+        let ([kind], []) = (&report.kinds[..], &absences[..]) else {
+            panic!("{text}: {report:?} {absences:?}")
+        };
+        assert_eq!(
+            (&*kind.path, &*kind.found, kind.messages),
+            (path, found, 2),
+            "{text}"
+        );
+        assert!(kind.hint.contains(remedy), "{text}: {kind:?}");
+    }
+}
+
+#[test]
+fn optional_names_and_mixed_lists_are_no_mismatches() {
+    for (text, absent) in [
+        (
+            "$.shop IN ('1', 1) OR price > 100 OR $.items[*].price = ''",
+            0,
+        ),
+        ("$.Total > 1 OR $.items[*].SKU = 'A1'", 2),
+        ("coupon IS NULL", 1),
+    ] {
+        let (report, absences) = hints(text);
+        assert_eq!((report.kinds, absences.len()), (vec![], absent), "{text}");
+    }
+    let (missing, present) = (hints("coupon = 'A'").0, hints("price > 1").0);
+    let mut sum = MismatchReport::default();
+    for (batch, kinds) in [(&missing, 1), (&missing, 1), (&present, 0), (&missing, 0)] {
+        sum.add(batch);
+        assert_eq!(sum.kinds.len(), kinds);
+    }
+}
+
 proptest! {
     #[test]
     fn any_name_and_text_are_found(name in "(?s).{0,20}", text in "(?s).{0,20}") {
+        let name = name.replace('\\', r"\M");
         let body = serde_json::json!({ &name: &text }).to_string();
         let [name, text] = [name, text].map(|text| text.replace('\'', "''"));
         prop_assert_eq!(keeps(&format!("$.'{name}' = '{text}'"), body), Ok(true));

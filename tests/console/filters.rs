@@ -109,6 +109,10 @@ async fn the_page_of_a_message_says_what_the_filter_of_each_group_does_with_it()
         let row = format!("picky {state} The group's filter where $.total = 7 {verdict}");
         console.says(&page, &row).await;
     }
+    page_of(r#"{"total":"7"}"#).await;
+    for page in ["/filters", "/group?name=picky", ONE] {
+        console.until(page, "write CAST($.total AS NUMBER)").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,6 +5,7 @@ use minimq_client::{Client, Message};
 use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
 
+use super::deployed::DIVISIBLE;
 use super::support::{Lab, WAIT, bare, runtime};
 
 /// Without blanks, so that it is one word of a line.
@@ -232,4 +233,154 @@ fn a_cluster_file_attaches_an_expression_and_the_export_shows_it() {
     );
     assert_eq!(apply(&lab.ok("export"), "").out, "0 changes made\n");
     assert_eq!(gets(&lab, "G", 2), [1, 5]);
+}
+
+const TEXT_TOTAL: &str = r#"{"total":"250.00","tags":["vip"]}"#;
+const NUMBER_TOTAL: &str = r#"{"total":250}"#;
+
+#[test]
+fn mismatches_are_shown_before_and_after_the_attachment() {
+    let lab = Lab::start(&[("metricsExporterType", "PROM")], 1);
+    lab.topic("T", 1);
+    lab.ok(&format!(
+        "topic produce T {TEXT_TOTAL} {TEXT_TOTAL} {NUMBER_TOTAL}"
+    ));
+    lab.stored("T", 3);
+    let says = |line: &str, part: &str| {
+        let run = lab.line(line);
+        assert!(
+            run.out.contains(part) || run.err.contains(part),
+            "{line}: {run:?}"
+        );
+    };
+    let hint = "$.total has the type text in 2 of 3 messages: write CAST($.total AS NUMBER)";
+    for command in [
+        "filter test -t T",
+        "topic consume T",
+        "filter attach -g G -t T --dry-run",
+        "filter attach -g G -t T",
+    ] {
+        says(
+            &format!("{command} --where total>100"),
+            "the property total is missing in 3 of 3 messages: write $.total",
+        );
+        says(&format!("{command} --where $.total>100"), hint);
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "groups: {H: {filters: {T: {where: $.total>1}}}}").unwrap();
+    says(
+        &format!("apply --allow-loss -f {}", file.path().display()),
+        hint,
+    );
+
+    assert_eq!(gets(&lab, "G", 1), [2]);
+    for command in ["group describe G", "filterAttachments"] {
+        says(command, hint);
+    }
+    let pages = String::from_iter(lab.cluster.metrics().iter().map(|address| {
+        let mut answer = ureq::get(format!("http://{address}/metrics"))
+            .call()
+            .unwrap();
+        answer.body_mut().read_to_string().unwrap()
+    }));
+    let series = pages
+        .lines()
+        .find(|line| line.starts_with("minimq_filter_mismatches_total{"))
+        .unwrap();
+    assert!(
+        series.contains(r#"mismatch_path="$.total",mismatch_type="text""#)
+            && series.ends_with(" 2"),
+        "{series}"
+    );
+
+    let warns = || {
+        lab.line("cluster health")
+            .out
+            .contains("CAST($.total AS NUMBER)")
+    };
+    assert!(!warns(), "three messages are too few");
+    let bodies = [r#"{"total":"1"}"#; 9].join(" ") + " " + &[NUMBER_TOTAL; 9].join(" ");
+    lab.ok(&format!("topic produce T {bodies}"));
+    gets(&lab, "G", 9);
+    assert!(warns(), "11 of 21");
+    lab.ok(&format!("topic produce T {NUMBER_TOTAL}"));
+    assert_eq!(gets(&lab, "G", 1), [21]);
+    assert!(!warns(), "11 of 22");
+
+    let mended = "CAST($.total AS NUMBER) > 100 AND $.tags[*] LIKE 'v%'";
+    let run = lab.run(&["filter", "attach", "-g", "H", "-t", "T", "--where", mended]);
+    assert!(
+        run.out.contains("would keep 2 of the 22 newest messages") && !run.out.contains("type"),
+        "{run:?}"
+    );
+    assert_eq!(gets(&lab, "H", 2), [0, 1]);
+}
+
+#[test]
+fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
+    let bodies = [
+        vec![NUMBER_TOTAL.to_owned(); 900],
+        vec![TEXT_TOTAL.to_owned(); 700],
+        vec![r#"{"total":1}"#.to_owned()],
+    ];
+    let lab = lab_with(&bodies.concat());
+    let trial = &lab.json("filterAttach -g G -t T --where $.total<100")["trial"];
+    assert_eq!(
+        [
+            &trial["messages"],
+            &trial["kept"],
+            &trial["mismatches"][0]["messages"]
+        ],
+        [1000, 1, 700]
+    );
+    assert_eq!(gets(&lab, "G", 1), [1600]);
+    let health = lab.line("cluster health");
+    assert!(
+        health.out.contains("does not fit most messages"),
+        "{health:?}"
+    );
+}
+
+#[test]
+fn an_expression_is_attached_to_a_topic_that_may_not_be_read() {
+    let lab = lab_with(&orders());
+    lab.ok("updateTopicPerm -c DefaultCluster -t T -p 2");
+    let said = lab.ok("filter attach -g G -t T --where $.a");
+    assert!(
+        said.contains("consumes T where") && said.contains("was not tried"),
+        "{said}"
+    );
+}
+
+#[test]
+fn the_error_policy_outlasts_a_switch_to_another_filter() {
+    let lab = lab_with(&orders());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().display();
+    std::fs::write(&file, DIVISIBLE).unwrap();
+    lab.ok(&format!("filter deploy every {path}"));
+    std::fs::write(&file, "groups: {G: {filters: {T: {where: $.b}}}}").unwrap();
+    for line in [
+        "filter attach -g G -t T --where $.a --on-error dead-letter",
+        "filter attach every -g G -t T --param by=2",
+        &format!("apply --allow-loss -f {path}"),
+    ] {
+        lab.ok(line);
+        assert_eq!(
+            lab.json("filterAttachments")[0]["onError"],
+            "dead-letter",
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn an_attachment_is_listed_before_its_group_consumes() {
+    let lab = lab_with(&orders());
+    lab.ok("filter attach -g G -t T --where $.a");
+    let listed = lab.ok("filter list");
+    assert!(
+        listed.contains("T@G") && listed.contains("idle"),
+        "{listed}"
+    );
 }

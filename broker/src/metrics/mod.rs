@@ -8,6 +8,7 @@ mod archive;
 mod clients;
 mod consumers;
 mod dedup;
+mod filters;
 mod messages;
 mod quotas;
 mod replication;
@@ -36,6 +37,7 @@ const PARTS: &[Part] = &[
     messages::transactions,
     dedup::figures,
     consumers::figures,
+    filters::figures,
     clients::figures,
     quotas::figures,
     store::figures,

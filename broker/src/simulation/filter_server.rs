@@ -83,6 +83,7 @@ impl FilterRunner for SimulatedFilterServer {
                 failure: (verdicts.len() < count).then(|| "it traps".to_owned()),
                 verdicts,
                 log: Bytes::new(),
+                mismatches: None,
             })
         })
     }

@@ -12,6 +12,7 @@ use minimq_protocol::body::{
 use crate::base::{Mutex, RwLock};
 
 use super::change::Change;
+use super::mismatches::Mismatches;
 
 /// Failures and log lines that are kept for an attachment, each.
 const NOTES: usize = 20;
@@ -44,8 +45,9 @@ pub(crate) struct Attached {
     pub(crate) on_error: OnError,
     /// Empty for an expression.
     pub(crate) module: Bytes,
-    /// Its field `attachment` stays empty.
+    /// Its fields `attachment` and `mismatches` stay empty.
     pub(crate) figures: Mutex<AttachedFilter>,
+    pub(crate) mismatches: Mutex<Mismatches>,
     /// How many messages its last batch had for each one that it kept. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
     /// Whether a filter server has said that the module needs no bodies.
@@ -145,6 +147,7 @@ impl Deployed {
             attachment,
             module,
             figures: Mutex::default(),
+            mismatches: Mutex::default(),
             read_per_kept: AtomicUsize::new(1),
             ignores_bodies: AtomicBool::new(false),
             loading: Default::default(),
@@ -227,6 +230,7 @@ impl Deployed {
         let with_figures = |one: Arc<Attached>| {
             let mut figures = one.figures.lock().clone();
             figures.attachment = one.attachment.clone();
+            figures.mismatches = one.mismatches.lock().total.clone();
             figures
         };
         let mut body = DeployedFilters::default();

@@ -19,6 +19,7 @@ mod in_flight;
 mod in_flight_queue;
 mod late_starts;
 mod locks;
+mod mismatches;
 mod nested_map;
 mod offsets;
 mod ranges;

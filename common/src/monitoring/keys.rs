@@ -34,7 +34,7 @@ crate::config! {
 }
 
 /// Label names that are already in use.
-pub(super) const TAKEN: [&str; 34] = [
+pub(super) const TAKEN: [&str; 37] = [
     "broker_id",
     "broker_name",
     "class_name",
@@ -50,6 +50,9 @@ pub(super) const TAKEN: [&str; 34] = [
     "level",
     "message_type",
     "metric",
+    "mismatch_hint",
+    "mismatch_path",
+    "mismatch_type",
     "node_id",
     "node_type",
     "problem_impact",

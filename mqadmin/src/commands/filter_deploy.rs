@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use clap::Args;
+use minimq_client::Error;
 use minimq_client::admin::{ClusterFilters, FilterChange};
 use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
@@ -20,7 +21,9 @@ use crate::operations::catalog::applied::{Subject, confirm};
 use crate::queries::filter_deploy::{
     Attachment, Version, attachments, missed, parameters_text, versions,
 };
+use crate::queries::shape::json_of;
 use crate::queries::where_filter::WhereFilter;
+use crate::queries::where_trial::Trial;
 use crate::reach::Needs;
 use crate::report::{Colour, Report};
 use crate::text;
@@ -286,13 +289,10 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         .brokers
         .iter()
         .filter_map(|broker| Some(&broker.attached(group, topic)?.attachment));
-    // A switch that forgot the parameters could drop every message.
-    if let Some(before) = before
-        .max_by_key(|one| one.attached_timestamp)
-        .filter(|one| one.name == attachment.name)
-    {
+    if let Some(before) = before.max_by_key(|one| one.attached_timestamp) {
         attachment.on_error.clone_from(&before.on_error);
-        if attachment.parameters.is_empty() && !args.no_params {
+        // A switch of versions that forgot the parameters could drop every message.
+        if before.name == attachment.name && attachment.parameters.is_empty() && !args.no_params {
             attachment.parameters.clone_from(&before.parameters);
         }
     }
@@ -300,10 +300,21 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         policy.clone_into(&mut attachment.on_error);
     }
     let unknown = unknown_group(cx, &all, group).await;
+    let trial = match &args.condition {
+        Some(condition) => Some(Trial::run(cx, condition, topic).await),
+        None => None,
+    };
+    let mut remarks = Vec::from_iter(trial.iter().map(Trial::summary));
+    remarks.extend(trial.iter().flat_map(Trial::hints));
+    remarks.extend(unknown.clone());
     let progress = all
         .find(&attachment.name, attachment.version)
         .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
-    let change = cx.admin.attach_filter(&attachment).await?;
+    let change = cx
+        .admin
+        .attach_filter(&attachment)
+        .await
+        .map_err(advise_upgrade)?;
     drop(progress);
     attachment.version = change.version;
     let mut filter = attachment.filter();
@@ -327,11 +338,24 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     .line(settings)
     .wrap_json(|mut json| {
         json["unknownGroup"] = unknown.is_some().into();
+        if let Some(trial) = &trial {
+            json["trial"] = trial.json();
+        }
         json
     })
     // A dry run shows its requests in place of these lines.
-    .with_warnings(unknown.clone().filter(|_| cx.dry_run))
-    .lines(unknown))
+    .with_warnings(remarks.iter().filter(|_| cx.dry_run).cloned())
+    .lines(remarks))
+}
+
+/// This tool has parsed the expression, so a broker that cannot is of an older release.
+fn advise_upgrade(mut error: Error) -> Error {
+    if let Error::Refused { remark, .. } = &mut error
+        && remark.starts_with("the expression is invalid")
+    {
+        remark.push_str(". This broker is too old for the expression: upgrade it first");
+    }
+    error
 }
 
 /// A sentence if no broker lists the group. That is right before the group's first start, but after a mistyped name the real group stays
@@ -439,10 +463,13 @@ const ATTACHMENTS: &[Column<Attachment>] = &[
     }),
     ("", "compiling", |one| same(one.sums.compiling)),
     ("", "failures", |one| same(notes_json(&one.sums.failures))),
+    ("", "mismatches", |one| {
+        same(json_of(&one.sums.mismatches.kinds))
+    }),
     ("", "log", |one| same(notes_json(&one.sums.log))),
 ];
 
-/// The table, and a line for each module that is not compiled yet.
+/// The table, and a line for each module that is not compiled yet, and for each kind of mismatch.
 pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
     let compiling = rows.iter().filter(|row| row.sums.compiling).map(|row| {
         let attachment = &row.sums.attachment;
@@ -454,6 +481,7 @@ pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
     Report::default()
         .columns(rows, ATTACHMENTS)
         .lines(compiling)
+        .lines(rows.iter().flat_map(Attachment::mismatch_lines))
 }
 
 async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {

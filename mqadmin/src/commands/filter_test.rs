@@ -18,8 +18,8 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::StockPeriod;
 use crate::queries::reading::Walk;
-use crate::queries::shape::to_hex;
-use crate::queries::where_filter::WhereFilter;
+use crate::queries::shape::{json_of, to_hex};
+use crate::queries::where_filter::{WhereFilter, WhereRun};
 use crate::report::{Colour, Report};
 use crate::text;
 use crate::values::{refuse_without, within};
@@ -74,16 +74,16 @@ struct FilterTestArgs {
 
 enum TestedFilter {
     Module(Box<LocalFilter>),
-    Expression(WhereFilter),
+    Expression(Box<WhereRun>),
 }
 
 impl TestedFilter {
     fn summary(&self) -> Summary {
         match self {
             Self::Module(module) => module.summary(),
-            Self::Expression(expression) => Summary {
-                hash: to_hex(digest(&SHA256, expression.text().as_bytes()).as_ref()),
-                size: expression.text().len(),
+            Self::Expression(run) => Summary {
+                hash: to_hex(digest(&SHA256, run.expression.text().as_bytes()).as_ref()),
+                size: run.expression.text().len(),
                 ..Summary::default()
             },
         }
@@ -314,7 +314,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     let mut tally = match (&args.condition, &args.module) {
         (Some(condition), _) => Tally::new(
             condition.text().to_owned(),
-            TestedFilter::Expression(condition.clone()),
+            TestedFilter::Expression(condition.start().into()),
         ),
         (None, Some(module)) => Tally::load(cx, args, module).await?,
         (None, None) => {
@@ -399,6 +399,13 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     }
     for warning in tally.parameter_warnings() {
         report = report.painted(Colour::Yellow, warning);
+    }
+    if let TestedFilter::Expression(run) = &tally.filter {
+        all["mismatches"] = json_of(&run.mismatches().kinds);
+        all["hints"] = run.hints().into();
+        for hint in run.hints() {
+            report = report.painted(Colour::Yellow, hint);
+        }
     }
     if let Some(comparison) = comparison {
         let (json, lines) = comparison.report(&tally.name);

@@ -1,6 +1,7 @@
 //! Filter servers: lists the filters that they run, and uploads one to them.
 
 use clap::Args;
+use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::FilterStats;
 use minimq_protocol::crc::body_crc;
 use serde_json::json;
@@ -17,6 +18,9 @@ use crate::report::{Colour, Report};
 /// What `filterPush` leaves as it is.
 const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
+
+/// The state of an attached filter that has had no message lately.
+const IDLE: &str = "idle";
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -105,11 +109,16 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         .each(&servers, |addr| cx.admin.filter_stats(addr))
         .await?;
     let (mut rows, mut json) = (Vec::new(), Vec::new());
-    for (addr, stats) in done {
+    // Without the brokers' answer, the list still has all filters that run.
+    let deployed = cx.admin.deployed_filters().await.ok();
+    for (addr, mut stats) in done {
         let mut value = json_of(&stats);
         value["addr"] = addr.into();
         json.push(value);
         let broker = stats.broker_name.unwrap_or(stats.broker_addr);
+        if let Some(deployed) = &deployed {
+            add_idle(&mut stats.filters, deployed, &broker);
+        }
         let row = |filter| Listed {
             addr: addr.to_owned(),
             broker: broker.clone(),
@@ -126,6 +135,31 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
     Ok(Report::new(json.into())
         .screen_columns(&rows, LIST_COLUMNS, spare)
         .missing(missing))
+}
+
+/// A filter server reports only the attachments that it has run lately. Adds the others of its broker.
+fn add_idle(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
+    let brokers = deployed
+        .brokers
+        .iter()
+        .filter(|broker| broker.broker_name == broker_name);
+    for attached in brokers.flat_map(|broker| &broker.filters.attached) {
+        let attachment = &attached.attachment;
+        if !filters.iter().any(|filter| {
+            filter.topic == attachment.topic && filter.consumer_group == attachment.group
+        }) {
+            filters.push(FilterStats {
+                class_name: attachment
+                    .expression()
+                    .map_or_else(|| attachment.filter(), |_| attachment.name.clone()),
+                consumer_group: attachment.group.clone(),
+                hash: attachment.hash.clone(),
+                state: IDLE.to_owned(),
+                topic: attachment.topic.clone(),
+                ..FilterStats::default()
+            });
+        }
+    }
 }
 
 /// A row of `filterList`. A filter server without filters has one row too.
@@ -150,7 +184,10 @@ const LIST_COLUMNS: &[Column<Listed>] = &[
     }),
     ("#State", "", |row| {
         let state = row.filter.as_ref().map(|one| &*one.state);
-        same(state).colour_row_if(state.is_some_and(|state| state != "active"), Colour::Yellow)
+        same(state).colour_row_if(
+            state.is_some_and(|state| state != "active" && state != IDLE),
+            Colour::Yellow,
+        )
     }),
     ("#Received", "", |row| {
         same(row.filter.as_ref().map(|one| one.received))

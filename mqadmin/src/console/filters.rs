@@ -23,9 +23,13 @@ fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
         .text("Group", |one| group_link(&one.sums.attachment.group))
         .text("Topic", |one| topic_link(&one.sums.attachment.topic))
         .text("Filter", |one| {
+let mismatches = &one.sums.mismatches;
             let one = &one.sums.attachment;
             let link = address("/filter", &[("group", &one.group), ("topic", &one.topic)]);
-            html! { a href=(link) { (one.filter()) } }
+            html! {
+                a href=(link) { (one.filter()) }
+                @for sentence in mismatches.sentences() { br; (badge("bad", "mismatch")) " " bdi { (sentence) } }
+            }
         })
         .text("Parameters", |one| {
             html! { bdi { (parameters_text(&one.sums.attachment)) } }

@@ -95,6 +95,7 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
             sums.kept += attached.kept;
             sums.dropped += attached.dropped;
             sums.failed += attached.failed;
+            sums.mismatches.add(&attached.mismatches);
             brokers.push(broker.broker_name.clone());
         }
     }
@@ -112,6 +113,14 @@ pub(crate) async fn attachments_of(cx: &Context, group: &str) -> Result<Vec<Atta
 }
 
 impl Attachment {
+    /// A line for each kind of mismatch that its expression has met.
+    pub(crate) fn mismatch_lines(&self) -> impl Iterator<Item = String> {
+        let FilterAttachment { group, topic, .. } = &self.sums.attachment;
+        self.sums.mismatches.sentences().map(move |sentence| {
+            format!("Mismatch in the filter of {group} for {topic}: {sentence}")
+        })
+    }
+
     /// Fetches the failures and log lines of its brokers. Each then begins with the broker's name.
     pub(crate) async fn add_notes(
         &mut self,

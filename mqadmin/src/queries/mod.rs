@@ -34,6 +34,7 @@ pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod traces;
 pub(crate) mod where_filter;
+pub(crate) mod where_trial;
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Selects messages by time, tag, SQL expression and the content of the body.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use clap::Args;
 use minimq_client::admin::Expression;
@@ -8,7 +8,7 @@ use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::subscription::TagExpression;
 
 use super::reading::Walk;
-use super::where_filter::WhereFilter;
+use super::where_filter::{WhereFilter, WhereRun};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -40,7 +40,8 @@ pub(crate) struct Selection {
     tags: TagExpression,
     sql: Option<String>,
     text: String,
-    condition: Option<WhereFilter>,
+    condition: Option<WhereRun>,
+    has_warned_of_mismatches: Cell<bool>,
     unreadable: RefCell<Option<Unreadable>>,
 }
 
@@ -73,7 +74,8 @@ impl Selection {
             until_ms: end_ms,
             tags,
             sql: content.sql.clone(),
-            condition: content.condition.clone(),
+            condition: content.condition.as_ref().map(WhereFilter::start),
+            has_warned_of_mismatches: Cell::new(false),
             unreadable: RefCell::default(),
             text: content.text.as_deref().unwrap_or_default().to_owned(),
         })
@@ -112,8 +114,19 @@ impl Selection {
         })
     }
 
-    /// Says so if messages were left out since the last call, because the where expression could not read them.
+    /// What the where expression could not read or compare.
     pub(crate) fn take_warning(&self) -> Option<String> {
+        let mut warnings = Vec::from_iter(self.take_unreadable());
+        let mismatches = self.condition.as_ref()?.mismatches();
+        // `tail` asks after every batch.
+        if !mismatches.kinds.is_empty() && !self.has_warned_of_mismatches.replace(true) {
+            warnings.extend(mismatches.sentences());
+        }
+        (!warnings.is_empty()).then(|| warnings.join("; "))
+    }
+
+    /// Says so if messages were left out since the last call, because the where expression could not read them.
+    fn take_unreadable(&self) -> Option<String> {
         let Unreadable { count, first } = self.unreadable.take()?;
         Some(format!(
             "left out {} that the expression cannot read, first {}",

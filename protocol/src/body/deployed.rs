@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::body;
+use crate::internal::sql::MismatchReport;
 
 /// Stands for the filter's name in the attachment of an expression. No module can be deployed under it, so a release without
 /// expressions finds the module missing, and lets the group wait.
@@ -124,6 +125,9 @@ body! {
         kept: i64 = "kept";
         /// The last lines that the filter has logged, the oldest first.
         log: Vec<FilterNote> = "log";
+        /// What an expression could not compare.
+        #[doc(hidden)]
+        mismatches: MismatchReport = "mismatches";
     }
 }
 

@@ -231,6 +231,9 @@ impl Filters {
             .read_per_kept
             .store((evaluated / kept.max(1)).max(1), Ordering::Relaxed);
         verdicts.extend(answer.verdicts);
+        if let Some(batch) = &answer.mismatches {
+            attached.mismatches.lock().add(batch);
+        }
         let failure = answer.failure.as_ref().map(|why| {
             let message = &messages[evaluated];
             (
@@ -370,6 +373,26 @@ impl Filters {
             .explain(|attachment| topics.contains(&attachment.topic))
             .or_else(|| self.missing.explain_hidden())
             .or_else(|| self.lack_of_server())
+    }
+
+    /// A line for each expression that does not fit most of its messages.
+    pub(crate) fn mismatch_warnings(&self) -> Vec<String> {
+        // A former master still has its counts, which no message would ever correct.
+        if self.config.get().is_slave() {
+            return Vec::new();
+        }
+        let warning = |attached: &Arc<Attached>| {
+            let FilterAttachment { group, topic, .. } = &attached.attachment;
+            let cause = attached.mismatches.lock().warning()?;
+            Some(format!(
+                "the filter of group {group} for topic {topic} does not fit most messages, because {cause}"
+            ))
+        };
+        self.deployed
+            .all_attached()
+            .iter()
+            .filter_map(warning)
+            .collect()
     }
 
     pub(crate) fn has_server(&self) -> bool {

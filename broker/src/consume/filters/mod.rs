@@ -15,6 +15,7 @@ use futures_util::future::BoxFuture;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::internal::sql::MismatchReport;
 use minimq_protocol::message::MessageView;
 use minimq_store::Store;
 
@@ -53,6 +54,8 @@ pub(crate) struct Evaluation {
     pub(crate) failure: Option<String>,
     /// What it has logged.
     pub(crate) log: Bytes,
+    /// `None` for a module, and from a filter server of 0.1.5.
+    pub(crate) mismatches: Option<MismatchReport>,
 }
 
 impl Evaluation {

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
+use minimq_protocol::internal::sql::MismatchReport;
 use minimq_protocol::internal::verdicts::{
     IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL, append_without_body,
 };
@@ -72,6 +73,10 @@ impl FilterRunner for ConnectedFilterServers {
                     .collect(),
                 failure: header.failure.map(str::to_owned),
                 log: answer.body.clone(),
+                mismatches: answer
+                    .ext
+                    .get(MismatchReport::FIELD)
+                    .and_then(|json| MismatchReport::from_json(json.as_bytes()).ok()),
             })
         })
     }
@@ -227,12 +232,12 @@ pub(super) async fn load(
     if let Some(attachment) = attachment {
         registry.set_finished(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
-    // An older filter server complains that the module is empty.
+    // An older filter server complains that the module is empty, or about syntax that it does not know.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()
     {
         let remark = format!(
-            "{}. An expression needs a filter server of release 0.1.5 or later",
+            "{}. Upgrade the filter server to this broker's release",
             answer.remark()
         );
         return Ok(answer.with_remark(remark));

@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::settings::Settings;
 use crate::queries::shape::to_hex;
+use crate::queries::where_trial::Trial;
 
 const MAX_NAME_LEN: usize = 64;
 
@@ -91,13 +92,22 @@ pub(super) async fn plan(
         let Some(new) = planner.new_attachment(&path, group, topic, entry) else {
             continue;
         };
-        let in_use = sets
-            .iter()
-            .filter_map(|set| set.attachment(group, topic))
-            .filter(|attachment| attachment.name == new.name);
+        let current = || sets.iter().filter_map(|set| set.attachment(group, topic));
+        let in_use = current().filter(|attachment| attachment.name == new.name);
         let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
         let mut base = in_use.unwrap_or(&new).clone();
-        if new.expression().is_some() {
+        // The error policy also outlasts a switch to another filter.
+        if let Some(before) = current().max_by_key(|attachment| attachment.attached_timestamp) {
+            base.on_error.clone_from(&before.on_error);
+        }
+        if let Some(expression) = new.expression() {
+            if !current().any(|before| before.expression() == Some(expression)) {
+                planner.plan.check(
+                    &[&path[..], &["where"]].concat(),
+                    WhereExpression::parse(expression),
+                );
+                warn_of_mismatches(cx, expression, group, topic).await;
+            }
             base.parameters = new.parameters;
             planner.attach(&path, base, entry, FilterVersion::default());
             continue;
@@ -118,6 +128,16 @@ pub(super) async fn plan(
     }
 }
 
+async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
+    let Ok(condition) = expression.parse() else {
+        return;
+    };
+    for hint in Trial::run(cx, &condition, topic).await.hints() {
+        cx.reach
+            .warn(format!("filter of {group} for {topic}: {hint}"));
+    }
+}
+
 impl Planner<'_> {
     /// An attachment with the entry's filter or expression, and otherwise the defaults.
     fn new_attachment(
@@ -130,10 +150,6 @@ impl Planner<'_> {
         match (&entry.filter, &entry.expression) {
             (Some(name), None) => Some(FilterAttachment::new(name, group, topic)),
             (None, Some(expression)) if entry.pinned.is_none() && entry.parameters.is_none() => {
-                self.plan.check(
-                    &[path, &["where"]].concat(),
-                    WhereExpression::parse(expression),
-                )?;
                 Some(FilterAttachment::of_expression(expression, group, topic))
             }
             _ => {

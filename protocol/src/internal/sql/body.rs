@@ -13,6 +13,9 @@ use super::value::Value;
 /// Deepest nesting of arrays and objects in a body.
 pub const MAX_BODY_DEPTH: usize = 128;
 
+/// Maximum work of `[*]`, LIKE and LENGTH for one message. Reading a byte is one step.
+pub(super) const MAX_STEPS: usize = 200_000_000;
+
 /// An expression with up to this many paths needs no allocation for them.
 const USUAL_PATHS: usize = 8;
 
@@ -22,7 +25,15 @@ pub enum UnreadableBody {
     /// It is damaged, or grows beyond the limit.
     #[error("{0}")]
     Compression(String),
-    /// It is not one JSON value in UTF-8.
+    /// It is binary, or a text in another encoding.
+    #[error("the body is not UTF-8, at byte {0}")]
+    NotUtf8(usize),
+    /// The expression would take too long.
+    #[error(
+        "[*], LIKE and LENGTH need more than {MAX_STEPS} steps for this body: use fewer of them, or a shorter list behind IN"
+    )]
+    TooManySteps,
+    /// It is not one JSON value.
     #[error("the body is not JSON, at byte {0}")]
     NotJson(usize),
     /// It is nested deeper than [`MAX_BODY_DEPTH`].
@@ -49,7 +60,8 @@ impl<'b> Field<'b> {
             None | Some(b'n') => Value::Null,
             Some(b't') => Value::Bool(true),
             Some(b'f') => Value::Bool(false),
-            Some(b'[' | b'{') => Value::Structure,
+            Some(b'[') => Value::Array(json),
+            Some(b'{') => Value::Object(json),
             Some(_) => Value::Decimal(Decimal::parse(json)?),
         }))
     }
@@ -62,19 +74,77 @@ impl<'b> Field<'b> {
     }
 }
 
-/// Returns a field for each [`PathId`]. `paths` must not be empty.
-pub(super) fn read_fields<'b>(
+/// A body that is JSON.
+pub(super) struct Document<'b> {
+    text: &'b str,
+    /// By [`PathId`]. A path with `[*]` has NULL.
+    pub(super) fields: Vec<Field<'b>>,
+}
+
+impl Document<'_> {
+    /// Reads a value that [`children`] has found in this document.
+    pub(super) fn field<'j>(&self, json: &'j str) -> Result<Field<'j>, UnreadableBody> {
+        Field::of(json)
+            .ok_or_else(|| UnreadableBody::Number(json.as_ptr().addr() - self.text.as_ptr().addr()))
+    }
+}
+
+/// An element of an array, or a member of an object.
+pub(super) struct Child<'b> {
+    /// With its escapes. Empty for an element.
+    name: &'b str,
+    pub(super) json: &'b str,
+}
+
+impl Child<'_> {
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        unescape(self.name) == name
+    }
+}
+
+/// The children of a valid array or object, in one pass over its text.
+pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
+    static NO_PATHS: Paths = Paths { nodes: Vec::new() };
+    let mut scanner = Scanner {
+        text: json,
+        paths: &NO_PATHS,
+        spans: SmallVec::new(),
+    };
+    let has_names = json.starts_with('{');
+    let mut at = 1;
+    // The text is valid, so a scan fails only where no child is left.
+    std::iter::from_fn(move || {
+        let mut name = "";
+        if has_names {
+            let start = scanner.word(scanner.blanks(at), b"\"").ok()?;
+            let end = scanner.rest_of_string(start).ok()?;
+            name = &json[start..end - 1];
+            at = scanner.word(scanner.blanks(end), b":").ok()?;
+        }
+        let end = scanner.value(at, None, 0).ok()?;
+        let json = json[at..end].trim_ascii();
+        at = end + 1;
+        Some(Child { name, json })
+    })
+}
+
+/// `paths` must not be empty.
+pub(super) fn read_document<'b>(
     body: &'b [u8],
     paths: &Paths,
-) -> Result<Vec<Field<'b>>, UnreadableBody> {
+) -> Result<Document<'b>, UnreadableBody> {
     let text = simdutf8::compat::from_utf8(body)
-        .map_err(|error| UnreadableBody::NotJson(error.valid_up_to()))?;
+        .map_err(|error| UnreadableBody::NotUtf8(error.valid_up_to()))?;
     let mut scanner = Scanner {
         text,
         paths,
         spans: smallvec![0..0; paths.nodes.len()],
     };
     scanner.document().map_err(|fault| match fault {
+        // ASCII characters in UTF-16 are valid UTF-8, with a zero in every other byte.
+        Fault::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
+            UnreadableBody::NotUtf8(at)
+        }
         Fault::Syntax(at) => UnreadableBody::NotJson(at),
         Fault::Depth(at) => UnreadableBody::TooDeep(at),
     })?;
@@ -88,7 +158,7 @@ pub(super) fn read_fields<'b>(
         let field = Field::of(&text[spans[id].clone()]);
         fields.push(field.ok_or(UnreadableBody::Number(spans[id].start))?);
     }
-    Ok(fields)
+    Ok(Document { text, fields })
 }
 
 /// Smaller than [`UnreadableBody`], which makes the scan quicker.

@@ -8,6 +8,8 @@ pub(super) const MAX_NUMBER_LEN: usize = 1000;
 /// The value `0.DIGITS` times ten to the power of `exponent`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Decimal<'t> {
+    /// As it was written, before any negation.
+    pub(super) text: &'t str,
     /// How the value compares with zero.
     sign: Ordering,
     /// From the first digit that is not zero to the last such digit. The point may stand among them.
@@ -45,10 +47,16 @@ impl<'t> Decimal<'t> {
             Ordering::Greater
         };
         is_number.then(|| Self {
+            text,
             sign,
             digits: significant.trim_end_matches(['0', '.']),
             exponent: i64::from(exponent) + point as i64 - first as i64 + i64::from(first > point),
         })
+    }
+
+    /// As SQL's CAST, which allows blanks around the number.
+    pub(super) fn cast(text: &'t str) -> Option<Self> {
+        Self::parse((text.len() <= MAX_NUMBER_LEN).then_some(text)?.trim_ascii())
     }
 
     pub(super) fn negated(self) -> Self {

@@ -1,14 +1,9 @@
-//! Runs a checked expression against a message, with three-valued logic. A subscription has the conversions of RocketMQ 4.9.8.
-//! Allocates nothing.
+//! Runs a selector against a message's properties, with three-valued logic and the conversions of RocketMQ 4.9.8. Allocates nothing.
 
 use std::cmp::Ordering;
-use std::marker::PhantomData;
 
-use super::decimal::Decimal;
-use super::lexer::Dialect;
 use super::number;
-use super::parser::{Constant, Expression, Order, Place};
-use super::paths::PathId;
+use super::parser::{Constant, Expression, Place};
 use super::value::Value;
 
 /// Why an expression cannot be evaluated for a message. A pull treats this as "no match".
@@ -22,110 +17,76 @@ pub enum EvaluationError {
     BooleanWithText,
 }
 
-/// The message, as an expression sees it.
-pub(super) trait Source {
-    const DIALECT: Dialect;
-
-    fn property(&self, name: &str) -> Option<&str>;
-
-    fn field(&self, path: PathId) -> Value<'_>;
-}
-
-/// The source of a subscription: a function that finds properties.
-pub(super) struct Lookup<'p, F>(F, PhantomData<&'p str>);
-
-impl<F> Lookup<'_, F> {
-    pub(super) fn new(lookup: F) -> Self {
-        Self(lookup, PhantomData)
-    }
-}
-
-impl<'p, F: Fn(&str) -> Option<&'p str>> Source for Lookup<'p, F> {
-    const DIALECT: Dialect = Dialect::Subscription;
-
-    fn property(&self, name: &str) -> Option<&str> {
-        self.0(name)
-    }
-
-    fn field(&self, _: PathId) -> Value<'_> {
-        Value::Null
-    }
-}
-
 type Outcome<T> = Result<T, EvaluationError>;
 
-pub(super) fn evaluate<S: Source>(expression: &Expression, source: &S) -> Outcome<Option<bool>> {
+pub(super) fn evaluate<'p>(
+    expression: &Expression,
+    lookup: &impl Fn(&str) -> Option<&'p str>,
+) -> Outcome<Option<bool>> {
     Ok(match expression {
         Expression::Constant(Constant::Bool(value)) => Some(*value),
         // Constants of other types are refused as conditions when compiling, and so are the others here.
-        Expression::Constant(_)
-        | Expression::Property(_)
-        | Expression::Field(_)
-        | Expression::Negate(_) => None,
-        Expression::AsBool(name) => source.property(name).map(|_| false),
-        Expression::Not(inner) => evaluate(inner, source)?.map(|value| !value),
-        Expression::Equal(left, right) => equal(left, right, source)?,
-        Expression::NotEqual(left, right) => equal(left, right, source)?.map(|value| !value),
-        Expression::IsNull(inner) => Some(matches!(value(inner, source)?, Value::Null)),
-        Expression::IsNotNull(inner) => Some(!matches!(value(inner, source)?, Value::Null)),
+        Expression::Constant(_) | Expression::Property(_) | Expression::Negate(_) => None,
+        // Only where expressions have these.
+        Expression::Field(_)
+        | Expression::Elements { .. }
+        | Expression::Call(..)
+        | Expression::OneOf { .. }
+        | Expression::AnyBetween { .. }
+        | Expression::Like { .. } => None,
+        Expression::AsBool(name) => lookup(name).map(|_| false),
+        Expression::Not(inner) => evaluate(inner, lookup)?.map(|value| !value),
+        Expression::Equal(left, right) => equal(left, right, lookup)?,
+        Expression::NotEqual(left, right) => equal(left, right, lookup)?.map(|value| !value),
+        Expression::IsNull(inner) => Some(matches!(value(inner, lookup)?, Value::Null)),
+        Expression::IsNotNull(inner) => Some(!matches!(value(inner, lookup)?, Value::Null)),
         Expression::Compare(order, left, right) => {
-            let left = value(left, source)?;
-            let right = value(right, source)?;
-            let ordering = match S::DIALECT {
-                Dialect::Subscription => compare(left, right)?,
-                Dialect::Where => left.order(right),
-            };
-            ordering.map(|ordering| match order {
-                Order::Greater => ordering.is_gt(),
-                Order::GreaterOrEqual => ordering.is_ge(),
-                Order::Less => ordering.is_lt(),
-                Order::LessOrEqual => ordering.is_le(),
-            })
+            let left = value(left, lookup)?;
+            let right = value(right, lookup)?;
+            compare(left, right)?.map(|ordering| order.holds(ordering))
         }
         Expression::In {
             property,
             values,
             negated,
-        } => source
-            .property(property)
-            .map(|text| values.iter().any(|value| value == text) != *negated),
+        } => lookup(property).map(|text| values.iter().any(|value| value == text) != *negated),
         Expression::Search {
             within,
             wanted,
             place,
             negated,
-        } => Some(search(within, wanted, *place, source)?.is_some_and(|found| found != *negated)),
-        Expression::And(operands) => chain(operands, false, source)?,
-        Expression::Or(operands) => chain(operands, true, source)?,
+        } => Some(search(within, wanted, *place, lookup)?.is_some_and(|found| found != *negated)),
+        Expression::And(operands) => chain(operands, false, lookup)?,
+        Expression::Or(operands) => chain(operands, true, lookup)?,
     })
 }
 
 /// `None` if there is nothing to search for, or no text to search in. In RocketMQ 5.x the operator and its negation are then both
 /// false, not unknown.
-fn search<S: Source>(
+fn search<'p>(
     within: &Expression,
     wanted: &str,
     place: Place,
-    source: &S,
+    lookup: &impl Fn(&str) -> Option<&'p str>,
 ) -> Outcome<Option<bool>> {
     if wanted.is_empty() {
         return Ok(None);
     }
-    let (Value::Text(text) | Value::Property(text)) = value(within, source)? else {
+    let Value::Text(text) = value(within, lookup)? else {
         return Ok(None);
     };
-    Ok(Some(match place {
-        Place::Anywhere => text.contains(wanted),
-        Place::Start => text.starts_with(wanted),
-        Place::End => text.ends_with(wanted),
-    }))
+    Ok(Some(place.finds(wanted, text)))
 }
 
 /// AND (`decisive` false) and OR (`decisive` true): the first decisive operand ends the chain.
-fn chain<S: Source>(operands: &[Expression], decisive: bool, source: &S) -> Outcome<Option<bool>> {
+fn chain<'p>(
+    operands: &[Expression],
+    decisive: bool,
+    lookup: &impl Fn(&str) -> Option<&'p str>,
+) -> Outcome<Option<bool>> {
     let mut result = Some(!decisive);
     for operand in operands {
-        match evaluate(operand, source)? {
+        match evaluate(operand, lookup)? {
             Some(value) if value == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => result = None,
@@ -134,38 +95,29 @@ fn chain<S: Source>(operands: &[Expression], decisive: bool, source: &S) -> Outc
     Ok(result)
 }
 
-fn value<'v, S: Source>(expression: &'v Expression, source: &'v S) -> Outcome<Value<'v>> {
+fn value<'v, 'p: 'v>(
+    expression: &'v Expression,
+    lookup: &impl Fn(&str) -> Option<&'p str>,
+) -> Outcome<Value<'v>> {
     Ok(match expression {
-        Expression::Constant(constant) => match constant {
-            Constant::Null => Value::Null,
-            Constant::Bool(value) => Value::Bool(*value),
-            Constant::Text(text) => Value::Text(text),
-            Constant::Int(n) => Value::Int(*n),
-            Constant::Long(n) => Value::Long(*n),
-            Constant::Double(n) => Value::Double(*n),
-            Constant::Decimal(n) => Decimal::parse(n).map_or(Value::Null, Value::Decimal),
-        },
-        Expression::Property(name) => match (source.property(name), S::DIALECT) {
-            (None, _) => Value::Null,
-            (Some(text), Dialect::Subscription) => Value::Text(text),
-            (Some(text), Dialect::Where) => Value::Property(text),
-        },
-        Expression::Field(path) => source.field(*path),
-        Expression::Negate(inner) => match value(inner, source)? {
+        Expression::Constant(constant) => constant.value(),
+        Expression::Property(name) => lookup(name).map_or(Value::Null, Value::Text),
+        Expression::Negate(inner) => match value(inner, lookup)? {
             Value::Int(n) => Value::Int(n.wrapping_neg()),
             Value::Long(n) => Value::Long(n.wrapping_neg()),
             Value::Double(n) => Value::Double(-n),
-            other => other
-                .decimal()
-                .map_or(Value::Null, |n| Value::Decimal(n.negated())),
+            _ => Value::Null,
         },
-        condition => evaluate(condition, source)?.map_or(Value::Null, Value::Bool),
+        condition => evaluate(condition, lookup)?.map_or(Value::Null, Value::Bool),
     })
 }
 
-fn equal<S: Source>(left: &Expression, right: &Expression, source: &S) -> Outcome<Option<bool>> {
-    Ok(match (value(left, source)?, value(right, source)?) {
-        (left, right) if S::DIALECT == Dialect::Where => left.equals(right),
+fn equal<'p>(
+    left: &Expression,
+    right: &Expression,
+    lookup: &impl Fn(&str) -> Option<&'p str>,
+) -> Outcome<Option<bool>> {
+    Ok(match (value(left, lookup)?, value(right, lookup)?) {
         (Value::Null, Value::Null) => Some(true),
         (Value::Null, _) => None,
         (_, Value::Null) => Some(false),

@@ -36,6 +36,17 @@ impl Names {
         Self(wanted.collect())
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|property| &*property.name)
+    }
+
+    /// The index of a name in [`Self::iter`].
+    pub(super) fn index_of(&self, name: &str) -> Option<usize> {
+        self.0
+            .binary_search_by(|property| (*property.name).cmp(name))
+            .ok()
+    }
+
     /// What is found in one text.
     pub(super) fn of<'t>(&self, text: &'t [u8]) -> Found<'_, 't> {
         Found {

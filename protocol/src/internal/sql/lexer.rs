@@ -53,6 +53,10 @@ const KEYWORDS: [(&str, Keyword); 9] = [
     ("IS", Keyword::Is),
 ];
 
+/// Each `[*]` in a path is another pass over that part of the body.
+const MAX_WILDCARDS: usize = 8;
+const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
+
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
 /// What people write who think of another language, and what a where expression needs instead.
@@ -69,6 +73,8 @@ const FOREIGN_SPELLINGS: [(&str, &str); 7] = [
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     pub(super) dialect: Dialect,
+    /// The position of the first quoted name that has one of JSON's escapes.
+    pub(super) escaped_name_at: Option<usize>,
     at: usize,
 }
 
@@ -77,6 +83,7 @@ impl<'t> Lexer<'t> {
         Self {
             text,
             dialect,
+            escaped_name_at: None,
             at: 0,
         }
     }
@@ -196,6 +203,15 @@ impl<'t> Lexer<'t> {
                 if !self.take(']') {
                     return Err(self.unexpected("]"));
                 }
+            } else if steps.iter().filter(|step| **step == Step::Wildcard).count() > MAX_WILDCARDS {
+                return Err(SelectorError::Meaning {
+                    what: TOO_MANY_WILDCARDS,
+                    at: self.at,
+                });
+            } else if self.rest().starts_with('(') {
+                return Err(self.unexpected(
+                    "LENGTH(path), CAST(path AS NUMBER) or an operator in place of a method",
+                ));
             } else if self.rest().starts_with('-') {
                 return Err(self.unexpected("quotes around a name with a hyphen"));
             } else {
@@ -209,7 +225,14 @@ impl<'t> Lexer<'t> {
         unquoted: fn(&mut Self) -> Result<Step, SelectorError>,
     ) -> Result<Step, SelectorError> {
         match self.rest().chars().next() {
-            Some(quote @ ('\'' | '"')) => self.quoted(quote).map(Step::Member),
+            Some(quote @ ('\'' | '"')) => {
+                let at = self.at;
+                let name = self.quoted(quote)?;
+                if has_escape(&name) {
+                    self.escaped_name_at.get_or_insert(at);
+                }
+                Ok(Step::Member(name))
+            }
             _ => unquoted(self),
         }
     }
@@ -225,10 +248,13 @@ impl<'t> Lexer<'t> {
     }
 
     fn element(&mut self) -> Result<Step, SelectorError> {
+        if self.take('*') {
+            return Ok(Step::Wildcard);
+        }
         let digits = self.peek_while(|c| c.is_ascii_digit());
         let index = digits
             .parse()
-            .map_err(|_| self.unexpected("an index from 0, or a name in quotes"))?;
+            .map_err(|_| self.unexpected("an index from 0, * or a name in quotes"))?;
         self.at += digits.len();
         Ok(Step::Element(index))
     }
@@ -256,6 +282,13 @@ impl<'t> Lexer<'t> {
             }
         }
     }
+}
+
+/// Whether RFC 9535 would read a backslash in this name as the start of an escape.
+fn has_escape(name: &str) -> bool {
+    name.split('\\').skip(1).any(|after| {
+        after.is_empty() || after.starts_with(['b', 'f', 'n', 'r', 't', 'u', '/', '\'', '"'])
+    })
 }
 
 fn is_name_start(c: char) -> bool {

@@ -1,9 +1,10 @@
-//! SQL92 expressions, in two dialects with one parser and one evaluator. A [`Selector`] is a consumer's subscription, as RocketMQ's
+//! SQL92 expressions, in two dialects with one parser. A [`Selector`] is a consumer's subscription, as RocketMQ's
 //! broker reads and evaluates it (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] also has paths into a JSON body, and
 //! exact numbers.
 //!
-//! `lexer` makes tokens, `parser` the checked expression, and `evaluate` runs it. `find` finds the properties that it names, and
-//! `body` the values of its `paths`. `number` reads numbers as Java does, and `decimal` without rounding.
+//! `lexer` makes tokens, and `parser` the checked expression. `evaluate` runs a selector, and `evaluate_where` a where expression.
+//! `find` finds the properties that an expression names, and `body` the values of its `paths`. `number` reads numbers as Java does,
+//! and `decimal` without rounding. A `mismatch` is a value of the wrong type: `tally` counts mismatches, and servers exchange a `report`.
 
 use crate::properties::Properties;
 
@@ -11,17 +12,24 @@ mod body;
 mod decimal;
 mod error;
 mod evaluate;
+mod evaluate_where;
 mod find;
 mod lexer;
+mod like;
+mod mismatch;
 mod number;
 mod parser;
 mod paths;
+mod report;
+mod tally;
 mod value;
 mod where_expression;
 
 pub use body::{MAX_BODY_DEPTH, UnreadableBody};
 pub use error::{MAX_DEPTH, MAX_LENGTH, SelectorError};
 pub use evaluate::EvaluationError;
+pub use report::{MismatchCount, MismatchReport};
+pub use tally::MismatchTally;
 pub use where_expression::{DEFAULT_MAX_BODY, MAX_WHERE_LENGTH, WhereExpression};
 
 /// Roughly the most memory that the selector of this text takes. Each name gets a searcher of some hundred bytes.
@@ -65,7 +73,7 @@ impl Selector {
         &self,
         lookup: impl Fn(&str) -> Option<&'p str>,
     ) -> Result<Option<bool>, EvaluationError> {
-        evaluate::evaluate(&self.root, &evaluate::Lookup::new(lookup))
+        evaluate::evaluate(&self.root, &lookup)
     }
 
     /// Whether a message with these properties is delivered: unknown and errors are no match.

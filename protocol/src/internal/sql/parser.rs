@@ -1,10 +1,16 @@
 //! Tokens to a checked expression: the grammar and the compile-time checks of `SelectorParser` in RocketMQ 4.9.8.
 //! The searches in text are those of 5.x. Chains of AND and OR are flat, so that a long selector does not nest.
 
+use std::cmp::Ordering;
+
 use super::decimal::Decimal;
 use super::error::{MAX_DEPTH, SelectorError};
 use super::lexer::{Dialect, Keyword, Lexer, Token};
+use super::like::Pattern;
 use super::paths::{PathId, Paths};
+use super::value::Value;
+
+mod where_syntax;
 
 /// Nesting up to which a selector is compiled on the caller's own stack.
 const SHALLOW: usize = 32;
@@ -25,6 +31,21 @@ pub(super) enum Constant {
     Decimal(Box<str>),
 }
 
+impl Constant {
+    #[inline]
+    pub(super) fn value(&self) -> Value<'_> {
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool(value) => Value::Bool(*value),
+            Self::Text(text) => Value::Text(text),
+            Self::Int(n) => Value::Int(*n),
+            Self::Long(n) => Value::Long(*n),
+            Self::Double(n) => Value::Double(*n),
+            Self::Decimal(n) => Decimal::parse(n).map_or(Value::Null, Value::Decimal),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
     Greater,
@@ -33,12 +54,40 @@ pub(super) enum Order {
     LessOrEqual,
 }
 
+impl Order {
+    pub(super) fn holds(self, ordering: Ordering) -> bool {
+        match self {
+            Self::Greater => ordering.is_gt(),
+            Self::GreaterOrEqual => ordering.is_ge(),
+            Self::Less => ordering.is_lt(),
+            Self::LessOrEqual => ordering.is_le(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Function {
+    Length,
+    CastToNumber,
+    CastToText,
+}
+
 /// Where in a text another one is searched for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     Anywhere,
     Start,
     End,
+}
+
+impl Place {
+    pub(super) fn finds(self, part: &str, text: &str) -> bool {
+        match self {
+            Self::Anywhere => text.contains(part),
+            Self::Start => text.starts_with(part),
+            Self::End => text.ends_with(part),
+        }
+    }
 }
 
 /// These are no keywords, so that properties can have such names. Where an operator stands, no name can.
@@ -52,7 +101,6 @@ const SEARCHES: [(&str, Place); 3] = [
 pub(super) enum Expression {
     Constant(Constant),
     Property(String),
-    Field(PathId),
     Negate(Box<Expression>),
     Not(Box<Expression>),
     /// A bare property where a boolean is wanted.
@@ -75,33 +123,104 @@ pub(super) enum Expression {
     },
     And(Vec<Expression>),
     Or(Vec<Expression>),
+    // Only in where expressions.
+    Field(PathId),
+    /// A path with `[*]`. See [`Paths::route_from_wildcard`].
+    Elements {
+        path: PathId,
+        route: Vec<PathId>,
+    },
+    /// The argument is a path or a property.
+    Call(Function, Box<Expression>),
+    /// IN, with values of any type.
+    OneOf {
+        operand: Box<Expression>,
+        values: Vec<Expression>,
+        negated: bool,
+    },
+    /// BETWEEN for an operand with `[*]`, where the same element must meet both bounds.
+    AnyBetween {
+        operand: Box<Expression>,
+        bounds: Box<[Expression; 2]>,
+        negated: bool,
+    },
+    Like {
+        operand: Box<Expression>,
+        pattern: Box<Pattern>,
+        negated: bool,
+    },
 }
 
 impl Expression {
-    /// Adds the properties it names.
-    fn names(&self, out: &mut Vec<Box<str>>) {
-        match self {
-            Self::Constant(_) | Self::Field(_) => {}
-            Self::Property(name) | Self::AsBool(name) | Self::In { property: name, .. } => {
-                out.push(name.as_str().into());
-            }
+    /// Calls `each` with this expression and all its parts.
+    fn visit(&self, each: &mut impl FnMut(&Self)) {
+        each(self);
+        let (first, others): (Option<&Self>, &[Self]) = match self {
+            Self::Constant(_)
+            | Self::Field(_)
+            | Self::Elements { .. }
+            | Self::Property(_)
+            | Self::AsBool(_)
+            | Self::In { .. } => return,
             Self::Negate(inner)
             | Self::Not(inner)
+            | Self::Call(_, inner)
             | Self::Search { within: inner, .. }
+            | Self::Like { operand: inner, .. }
             | Self::IsNull(inner)
-            | Self::IsNotNull(inner) => inner.names(out),
+            | Self::IsNotNull(inner) => (Some(inner), &[]),
             Self::Equal(left, right)
             | Self::NotEqual(left, right)
-            | Self::Compare(_, left, right) => {
-                left.names(out);
-                right.names(out);
-            }
-            Self::And(operands) | Self::Or(operands) => {
-                for operand in operands {
-                    operand.names(out);
-                }
-            }
+            | Self::Compare(_, left, right) => (Some(left), std::slice::from_ref(&**right)),
+            Self::OneOf {
+                operand, values, ..
+            } => (Some(operand), values),
+            Self::AnyBetween {
+                operand, bounds, ..
+            } => (Some(operand), &bounds[..]),
+            Self::And(operands) | Self::Or(operands) => (None, operands),
+        };
+        for part in first.into_iter().chain(others) {
+            part.visit(each);
         }
+    }
+
+    /// Whether this operand has a value for each element of an array.
+    pub(super) fn has_wildcard(&self) -> bool {
+        match self {
+            Self::Negate(inner) | Self::Call(_, inner) => inner.has_wildcard(),
+            _ => matches!(self, Self::Elements { .. }),
+        }
+    }
+
+    /// Whether this is a path or a property, whose type only the message decides.
+    pub(super) fn is_reference(&self) -> bool {
+        matches!(
+            self,
+            Self::Property(_) | Self::Field(_) | Self::Elements { .. }
+        )
+    }
+
+    /// Whether the value is a text by its form.
+    pub(super) fn is_text(&self) -> bool {
+        matches!(
+            self,
+            Self::Constant(Constant::Text(_)) | Self::Call(Function::CastToText, _)
+        )
+    }
+
+    /// Whether the value is a number by its form, in a where expression.
+    fn is_number(&self) -> bool {
+        matches!(
+            self,
+            Self::Constant(Constant::Decimal(_))
+                | Self::Negate(_)
+                | Self::Call(Function::Length | Function::CastToNumber, _)
+        )
+    }
+
+    fn is_call(&self) -> bool {
+        matches!(self, Self::Call(..))
     }
 }
 
@@ -132,6 +251,8 @@ impl Node {
             self.expression,
             Expression::Property(_)
                 | Expression::Field(_)
+                | Expression::Elements { .. }
+                | Expression::Call(..)
                 | Expression::Negate(_)
                 | Expression::Constant(
                     Constant::Text(_)
@@ -149,13 +270,30 @@ impl Node {
 pub(super) struct Tree {
     pub(super) root: Expression,
     pub(super) paths: Paths,
+    /// See [`Lexer::escaped_name_at`].
+    pub(super) escaped_name_at: Option<usize>,
 }
 
 impl Tree {
     pub(super) fn property_names(&self) -> Vec<Box<str>> {
         let mut names = Vec::new();
-        self.root.names(&mut names);
+        self.root.visit(&mut |part| {
+            if let Expression::Property(name)
+            | Expression::AsBool(name)
+            | Expression::In { property: name, .. } = part
+            {
+                names.push(name.as_str().into());
+            }
+        });
         names
+    }
+
+    /// Whether the expression has `property IS NULL`, and so expects messages without the property.
+    pub(super) fn is_optional(&self, property: &str) -> bool {
+        let test = Expression::IsNull(Box::new(Expression::Property(property.to_owned())));
+        let mut is_optional = false;
+        self.root.visit(&mut |part| is_optional |= *part == test);
+        is_optional
     }
 }
 
@@ -209,6 +347,7 @@ fn parse_here(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
     Ok(Tree {
         root: parser.boolean(node)?.expression,
         paths: parser.paths,
+        escaped_name_at: parser.lexer.escaped_name_at,
     })
 }
 
@@ -323,7 +462,7 @@ impl Parser<'_> {
     /// Refuses what can never be a boolean; a bare property or path is read as one.
     fn boolean(&self, node: Node) -> Parsed {
         match node.expression {
-            Expression::Property(_) | Expression::Field(_)
+            Expression::Property(_) | Expression::Field(_) | Expression::Elements { .. }
                 if self.lexer.dialect == Dialect::Where =>
             {
                 let truth = Node::leaf(Expression::Constant(Constant::Bool(true)));
@@ -393,6 +532,12 @@ impl Parser<'_> {
         left: Node,
         join: fn(Box<Expression>, Box<Expression>) -> Expression,
     ) -> Parsed {
+        let right = self.equal_operand(&left)?;
+        self.pair(left, right, join)
+    }
+
+    /// The right side of `=`, or a value in the list of IN.
+    fn equal_operand(&mut self, left: &Node) -> Parsed {
         let right = self.comparison()?;
         let null = Some(&Constant::Null);
         if left.constant() == null || right.constant() == null {
@@ -403,7 +548,8 @@ impl Parser<'_> {
         {
             return Err(self.wrong("a boolean compared with something else"));
         }
-        self.pair(left, right, join)
+        self.check_comparable(left, &right)?;
+        Ok(right)
     }
 
     fn comparison(&mut self) -> Parsed {
@@ -428,10 +574,17 @@ impl Parser<'_> {
                     self.in_list(left, negated)?
                 } else if let Some(place) = self.search_operator() {
                     self.search(left, place, negated)?
+                } else if self.lexer.dialect == Dialect::Where && self.take_word("LIKE")? {
+                    self.like(left, negated)?
                 } else if negated {
-                    return Err(
-                        self.unexpected("BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH behind NOT")
-                    );
+                    return Err(self.unexpected(match self.lexer.dialect {
+                        Dialect::Subscription => {
+                            "BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH behind NOT"
+                        }
+                        Dialect::Where => {
+                            "BETWEEN, IN, LIKE, CONTAINS, STARTSWITH or ENDSWITH behind NOT"
+                        }
+                    }));
                 } else {
                     return Ok(left);
                 }
@@ -439,15 +592,23 @@ impl Parser<'_> {
         }
     }
 
-    fn ordered(&self, order: Order, left: Node, right: Node) -> Parsed {
-        for side in [&left, &right] {
+    fn check_ordered(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
+        for (side, other) in [(left, right), (right, left)] {
             if side.is_boolean() {
                 return Err(self.wrong("a boolean or NULL cannot be ordered"));
             }
-            if matches!(side.constant(), Some(Constant::Text(_))) {
+            if side.expression.is_text() && self.lexer.dialect == Dialect::Subscription {
                 return Err(self.wrong("text cannot be ordered, only numbers can"));
             }
+            if side.expression.is_text() && other.expression.is_number() {
+                return Err(self.wrong("a text and a number have no order"));
+            }
         }
+        self.check_comparable(left, right)
+    }
+
+    fn ordered(&self, order: Order, left: Node, right: Node) -> Parsed {
+        self.check_ordered(&left, &right)?;
         let below = left.depth.max(right.depth);
         self.node(
             Expression::Compare(order, Box::new(left.expression), Box::new(right.expression)),
@@ -464,12 +625,18 @@ impl Parser<'_> {
         let high = self.unary()?;
         if !negated
             && let (Some(low), Some(high)) = (low.constant(), high.constant())
-            && is_above(low, high) == Some(true)
+            && is_above(low, high, self.lexer.dialect) == Some(true)
         {
             return Err(self.wrong("the lower bound of BETWEEN is above the upper one"));
         }
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.wrong("BETWEEN needs a number on its left, not a condition"));
+        }
+        if low.expression.has_wildcard() || high.expression.has_wildcard() {
+            return Err(self.wrong("[*] must stand on the left of BETWEEN"));
+        }
+        if value.expression.has_wildcard() {
+            return self.any_between(value, low, high, negated);
         }
         let copy = Node {
             expression: value.expression.clone(),
@@ -497,7 +664,7 @@ impl Parser<'_> {
     fn in_list(&mut self, left: Node, negated: bool) -> Parsed {
         self.expect(Token::Symbol("("), "( behind IN")?;
         if self.lexer.dialect == Dialect::Where {
-            return self.any_equal(&left.expression, negated);
+            return self.one_of(left, negated);
         }
         let mut values = Vec::new();
         loop {
@@ -521,29 +688,6 @@ impl Parser<'_> {
         }
     }
 
-    /// The rest of a list of IN whose values may have any type.
-    fn any_equal(&mut self, left: &Expression, negated: bool) -> Parsed {
-        if !matches!(left, Expression::Property(_) | Expression::Field(_)) {
-            return Err(self.wrong("IN needs a path or a property name on its left"));
-        }
-        let mut comparisons = Vec::new();
-        let mut below = 0;
-        self.deeper()?;
-        while comparisons.is_empty() || self.take(&Token::Symbol(","))? {
-            let comparison = self.equal(Node::leaf(left.clone()), Expression::Equal)?;
-            below = below.max(comparison.depth);
-            comparisons.push(comparison.expression);
-        }
-        self.open -= 1;
-        self.expect(Token::Symbol(")"), ") behind the list of IN")?;
-        let any = self.node(Expression::Or(comparisons), below)?;
-        if negated {
-            self.node(Expression::Not(Box::new(any.expression)), any.depth)
-        } else {
-            Ok(any)
-        }
-    }
-
     fn search_operator(&self) -> Option<Place> {
         let Token::Name(name) = &self.token else {
             return None;
@@ -556,6 +700,7 @@ impl Parser<'_> {
 
     /// The current token is the operator.
     fn search(&mut self, within: Node, place: Place, negated: bool) -> Parsed {
+        self.check_searchable(&within)?;
         self.advance()?;
         let Token::Text(wanted) = &self.token else {
             return Err(self.unexpected("a text in quotes to search for"));
@@ -638,12 +783,19 @@ impl Parser<'_> {
             Token::Keyword(Keyword::False) => Constant::Bool(false),
             Token::Keyword(Keyword::Null) => Constant::Null,
             Token::Name(name) => {
-                let property = Expression::Property(name.clone());
+                let name = name.clone();
                 self.advance()?;
-                return Ok(Node::leaf(property));
+                if self.lexer.dialect == Dialect::Where && self.token == Token::Symbol("(") {
+                    return self.call(&name);
+                }
+                return Ok(Node::leaf(Expression::Property(name)));
             }
             Token::Path(steps) => {
-                let field = Expression::Field(self.paths.add(steps));
+                let path = self.paths.add(steps);
+                let field = match self.paths.route_from_wildcard(path) {
+                    Some(route) => Expression::Elements { path, route },
+                    None => Expression::Field(path),
+                };
                 self.advance()?;
                 return Ok(Node::leaf(field));
             }
@@ -662,9 +814,10 @@ impl Parser<'_> {
     }
 }
 
-/// `None` unless both are numbers.
-fn is_above(left: &Constant, right: &Constant) -> Option<bool> {
+/// `None` if the two have no order.
+fn is_above(left: &Constant, right: &Constant, dialect: Dialect) -> Option<bool> {
     Some(match (left, right) {
+        (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => left > right,
         (Constant::Decimal(left), Constant::Decimal(right)) => Decimal::parse(left)?
             .compare(Decimal::parse(right)?)
             .is_gt(),

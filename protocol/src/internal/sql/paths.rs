@@ -1,10 +1,29 @@
 //! The paths of an expression, joined into a tree, so that one pass over a body finds them all.
 
+use std::fmt;
+
 /// One step into a JSON value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
     Member(String),
     Element(usize),
+    /// `[*]`. The pass over the body stops before it.
+    Wildcard,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_plain = |name: &str| {
+            name.starts_with(|c: char| !c.is_ascii_digit())
+                && name.chars().all(|c| c.is_alphanumeric() || c == '_')
+        };
+        match self {
+            Self::Member(name) if is_plain(name) => write!(f, ".{name}"),
+            Self::Member(name) => write!(f, ".'{}'", name.replace('\'', "''")),
+            Self::Element(index) => write!(f, "[{index}]"),
+            Self::Wildcard => f.write_str("[*]"),
+        }
+    }
 }
 
 /// A path's place in [`Paths::nodes`].
@@ -17,6 +36,9 @@ pub(super) const ROOT: PathId = 0;
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathNode {
     pub(super) parent: PathId,
+    /// The step from the parent. `None` for the root.
+    pub(super) step: Option<Step>,
+    wildcard: Option<PathId>,
     /// Sorted by length first, which tells most names apart.
     members: Vec<(String, PathId)>,
     /// Sorted.
@@ -60,10 +82,43 @@ impl Paths {
             .fold(ROOT, |parent, step| self.add_step(parent, step))
     }
 
+    /// The paths on the way from the root to `path`, without the root.
+    fn route(&self, mut path: PathId) -> Vec<PathId> {
+        let mut route = Vec::new();
+        while path != ROOT {
+            route.push(path);
+            path = self.nodes[path].parent;
+        }
+        route.reverse();
+        route
+    }
+
+    /// The paths on the way from the first `[*]` to `path`. `None` if it has no `[*]`.
+    pub(super) fn route_from_wildcard(&self, path: PathId) -> Option<Vec<PathId>> {
+        let mut route = self.route(path);
+        let first = route
+            .iter()
+            .position(|id| self.nodes[*id].step == Some(Step::Wildcard))?;
+        Some(route.split_off(first))
+    }
+
+    /// The path as an expression would write it.
+    pub(super) fn text(&self, path: PathId) -> String {
+        let steps = self
+            .route(path)
+            .into_iter()
+            .flat_map(|id| &self.nodes[id].step);
+        format!("${}", String::from_iter(steps.map(Step::to_string)))
+    }
+
     fn add_step(&mut self, parent: PathId, step: &Step) -> PathId {
         let new = self.nodes.len();
         let node = &mut self.nodes[parent];
         match step {
+            Step::Wildcard => match node.wildcard {
+                Some(known) => return known,
+                None => node.wildcard = Some(new),
+            },
             Step::Member(name) => match node.search_member(name) {
                 Ok(at) => return node.members[at].1,
                 Err(at) => node.members.insert(at, (name.clone(), new)),
@@ -75,6 +130,7 @@ impl Paths {
         }
         self.nodes.push(PathNode {
             parent,
+            step: Some(step.clone()),
             ..PathNode::default()
         });
         new

@@ -9,37 +9,61 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
+    /// In a where expression, the result of LENGTH.
+    Long(i64),
     // Only in subscriptions, which have Java's numbers.
     Int(i32),
-    Long(i64),
     Double(f64),
     // Only in where expressions.
     Decimal(Decimal<'v>),
     /// Read as the type that it is compared with.
     Property(&'v str),
-    /// An array or an object.
-    Structure,
+    /// Valid JSON.
+    Array(&'v str),
+    /// Valid JSON.
+    Object(&'v str),
 }
 
-/// The comparisons of where expressions. `None` is SQL's unknown.
+/// The comparisons of where expressions. Each returns `None` for NULL, and for types that do not fit.
 impl<'v> Value<'v> {
     pub(super) fn equals(self, other: Self) -> Option<bool> {
-        Some(match (self, other) {
-            (Self::Null, _) | (_, Self::Null) | (Self::Structure, Self::Structure) => return None,
+        match (self, other) {
             (
                 Self::Text(left) | Self::Property(left),
                 Self::Text(right) | Self::Property(right),
-            ) => left == right,
-            (Self::Bool(left), Self::Bool(right)) => left == right,
-            (Self::Property(text), Self::Bool(flag)) | (Self::Bool(flag), Self::Property(text)) => {
-                text.eq_ignore_ascii_case("true") == flag
-            }
-            _ => self.order(other) == Some(Ordering::Equal),
-        })
+            ) => Some(left == right),
+            (Self::Bool(flag), value) | (value, Self::Bool(flag)) => Some(value.boolean()? == flag),
+            _ => self.number_order(other).map(Ordering::is_eq),
+        }
     }
 
-    pub(super) fn order(self, other: Self) -> Option<Ordering> {
-        Some(self.decimal()?.compare(other.decimal()?))
+    /// The result of `=` where [`Self::equals`] has none. `None` is SQL's unknown.
+    pub(super) fn equals_across_types(self, other: Self) -> Option<bool> {
+        match (self, other) {
+            (Self::Null, _) | (_, Self::Null) => None,
+            _ if self.is_structure() && other.is_structure() => None,
+            // As in a subscription, any property but `true` is false.
+            (Self::Property(_), Self::Bool(flag)) | (Self::Bool(flag), Self::Property(_)) => {
+                Some(!flag)
+            }
+            _ => Some(false),
+        }
+    }
+
+    pub(super) fn number_order(self, other: Self) -> Option<Ordering> {
+        match (self, other) {
+            (Self::Long(length), _) => {
+                let mut digits = itoa::Buffer::new();
+                Value::Decimal(Decimal::parse(digits.format(length))?).number_order(other)
+            }
+            (_, Self::Long(_)) => other.number_order(self).map(Ordering::reverse),
+            _ => Some(self.decimal()?.compare(other.decimal()?)),
+        }
+    }
+
+    /// By code points.
+    pub(super) fn text_order(self, other: Self) -> Option<Ordering> {
+        Some(self.text()?.cmp(other.text()?))
     }
 
     pub(super) fn decimal(self) -> Option<Decimal<'v>> {
@@ -48,5 +72,29 @@ impl<'v> Value<'v> {
             Self::Property(text) => Decimal::parse(text),
             _ => None,
         }
+    }
+
+    pub(super) fn text(self) -> Option<&'v str> {
+        match self {
+            Self::Text(text) | Self::Property(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    fn boolean(self) -> Option<bool> {
+        match self {
+            Self::Bool(flag) => Some(flag),
+            Self::Property(text) if text.eq_ignore_ascii_case("true") => Some(true),
+            Self::Property(text) if text.eq_ignore_ascii_case("false") => Some(false),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_null(self) -> bool {
+        matches!(self, Self::Null)
+    }
+
+    pub(super) fn is_structure(self) -> bool {
+        matches!(self, Self::Array(_) | Self::Object(_))
     }
 }

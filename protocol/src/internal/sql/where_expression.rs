@@ -1,15 +1,15 @@
 //! Expressions over a message's JSON body and its properties.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell, RefCell};
 
-use super::body::{Field, UnreadableBody, read_fields};
+use super::body::{UnreadableBody, read_document};
 use super::error::SelectorError;
-use super::evaluate::{Source, evaluate};
-use super::find::{Found, Names};
+use super::evaluate_where::Evaluation;
+use super::find::Names;
 use super::lexer::Dialect;
-use super::parser::{Expression, Tree, parse};
-use super::paths::PathId;
-use super::value::Value;
+use super::parser::{Tree, parse};
+use super::report::MismatchReport;
+use super::tally::MismatchTally;
 use crate::MessageView;
 
 /// Longest where expression, in bytes. It is stored as the parameter of an attachment, and bounds the work for a message.
@@ -27,8 +27,20 @@ pub struct WhereExpression {
 }
 
 impl WhereExpression {
-    /// Compiles `text`.
+    /// Compiles a new expression. An escape in a quoted name is refused, because a filter server of 0.1.5 would take it literally.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
+        let expression = Self::parse_attached(text)?;
+        match expression.tree.escaped_name_at {
+            Some(at) => Err(SelectorError::Meaning {
+                what: "a quoted name takes no escapes with a backslash: write the character itself, and double a quote,",
+                at,
+            }),
+            None => Ok(expression),
+        }
+    }
+
+    /// Compiles an expression that any release may have attached. A backslash in a name stands for itself.
+    pub fn parse_attached(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_WHERE_LENGTH {
             return Err(SelectorError::Meaning {
                 what: "the expression is too long: it reaches the limit",
@@ -54,50 +66,47 @@ impl WhereExpression {
     }
 
     /// Whether it is true for the message. The body is read only when a path is reached, and is decompressed up to `max_body` bytes.
-    pub fn keeps(&self, message: &MessageView, max_body: usize) -> Result<bool, UnreadableBody> {
+    pub fn keeps(
+        &self,
+        message: &MessageView,
+        max_body: usize,
+        tally: &mut MismatchTally,
+    ) -> Result<bool, UnreadableBody> {
+        tally.start_message(&self.tree, &self.names);
         let plain = OnceCell::new();
-        let source = MessageSource {
+        let evaluation = Evaluation {
+            paths: &self.tree.paths,
+            names: &self.names,
             properties: self.names.of(message.properties().as_bytes()),
-            fields: OnceCell::new(),
-            read_fields: &|| {
+            read_document: &|| {
                 let body = message
                     .plain_body(max_body)
                     .map_err(|error| UnreadableBody::Compression(error.to_string()))?;
-                read_fields(plain.get_or_init(|| body), &self.tree.paths)
+                read_document(plain.get_or_init(|| body), &self.tree.paths)
             },
+            document: OnceCell::new(),
+            error: OnceCell::new(),
+            steps: Cell::new(0),
+            tally: RefCell::new(tally),
         };
-        let is_kept = is_true(&self.tree.root, &source);
-        source.fields.into_inner().transpose()?;
+        let is_kept = evaluation.is_true(&self.tree.root);
+        if let Some(error) = evaluation.error.into_inner() {
+            return Err(error);
+        }
+        evaluation
+            .tally
+            .into_inner()
+            .finish_message(&self.names, &evaluation.properties);
         Ok(is_kept)
     }
-}
 
-/// SQL's AND goes on after an unknown. Stopping there lets `TAGS = 'json' AND …` pass over the body of a message without a tag.
-fn is_true(condition: &Expression, source: &MessageSource<'_, '_>) -> bool {
-    match condition {
-        Expression::And(operands) => operands.iter().all(|operand| is_true(operand, source)),
-        Expression::Or(operands) => operands.iter().any(|operand| is_true(operand, source)),
-        _ => evaluate(condition, source) == Ok(Some(true)),
-    }
-}
-
-type Fields<'m> = Result<Vec<Field<'m>>, UnreadableBody>;
-
-struct MessageSource<'s, 'm> {
-    properties: Found<'s, 'm>,
-    fields: OnceCell<Fields<'m>>,
-    read_fields: &'s dyn Fn() -> Fields<'m>,
-}
-
-impl Source for MessageSource<'_, '_> {
-    const DIALECT: Dialect = Dialect::Where;
-
-    fn property(&self, name: &str) -> Option<&str> {
-        self.properties.get(name)
+    /// The mismatches that [`Self::keeps`] has counted in `tally`.
+    pub fn mismatches(&self, tally: &MismatchTally) -> MismatchReport {
+        tally.report(&self.tree, &self.names)
     }
 
-    fn field(&self, path: PathId) -> Value<'_> {
-        let fields = self.fields.get_or_init(self.read_fields).as_ref();
-        fields.map_or(Value::Null, |fields| fields[path].value())
+    /// A sentence for each field or optional property that was never found. It may be misspelt, or only rare.
+    pub fn absences(&self, tally: &MismatchTally) -> Vec<String> {
+        tally.absences(&self.tree, &self.names)
     }
 }

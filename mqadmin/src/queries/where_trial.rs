@@ -1,0 +1,136 @@
+//! Tries an expression on the newest messages of a topic, before it is attached.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use minimq_client::MessageQueue;
+use minimq_protocol::internal::sql::UnreadableBody;
+use serde_json::{Value, json};
+
+use super::reading::Walk;
+use super::shape::json_of;
+use super::where_filter::{WhereFilter, WhereRun};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::text;
+
+/// Each queue gives an equal share of this many messages.
+const SAMPLE_SIZE: usize = 1000;
+/// Large messages or a hung broker must not hold up the attachment.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Verdicts {
+    messages: u64,
+    kept: u64,
+    failed: u64,
+    first_failure: Option<UnreadableBody>,
+}
+
+impl Verdicts {
+    fn add(&mut self, verdict: Result<bool, UnreadableBody>) {
+        self.messages += 1;
+        match verdict {
+            Ok(is_kept) => self.kept += u64::from(is_kept),
+            Err(error) => {
+                self.failed += 1;
+                self.first_failure.get_or_insert(error);
+            }
+        }
+    }
+}
+
+pub(crate) struct Trial {
+    run: WhereRun,
+    verdicts: RefCell<Verdicts>,
+    /// Why the sample is incomplete.
+    read_error: Option<String>,
+}
+
+impl Trial {
+    /// Never fails, because a filter can be attached to a topic that may not be read.
+    pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
+        let mut trial = Self {
+            run: condition.start(),
+            verdicts: RefCell::default(),
+            read_error: None,
+        };
+        let outcome = tokio::time::timeout(TIMEOUT, trial.read_topic(cx, topic)).await;
+        trial.read_error = match outcome {
+            Ok(read) => read.err().map(|failure| failure.describe()),
+            Err(_) => Some(format!("reading took more than {} s", TIMEOUT.as_secs())),
+        };
+        trial
+    }
+
+    async fn read_topic(&self, cx: &Context, topic: &str) -> Result<(), Failure> {
+        let route = cx.admin.topic_route(topic).await?;
+        let queues = Vec::from_iter(route.readable.iter());
+        if queues.is_empty() {
+            return Err(Failure::Refused(format!("no queue of {topic} may be read")));
+        }
+        let share = SAMPLE_SIZE.div_ceil(queues.len()) as i64;
+        let outcomes = cx
+            .all(&queues, |queue| self.read_queue(cx, queue, share))
+            .await;
+        outcomes.into_iter().collect()
+    }
+
+    async fn read_queue(
+        &self,
+        cx: &Context,
+        queue: &MessageQueue,
+        count: i64,
+    ) -> Result<(), Failure> {
+        let end = cx.admin.max_offset(queue).await?;
+        let start = cx.admin.min_offset(queue).await?.max(end - count);
+        Walk::new(queue, start, end)
+            .run(cx, |message| {
+                self.verdicts
+                    .borrow_mut()
+                    .add(self.run.keeps(message.record()));
+                Ok(true)
+            })
+            .await
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let Verdicts { messages, kept, .. } = *self.verdicts.borrow();
+        let result = format!(
+            "the expression would keep {kept} of the {}",
+            text::count(messages, "newest message")
+        );
+        match (messages, &self.read_error) {
+            (0, None) => "the topic has no messages to try the expression on".to_owned(),
+            (0, Some(error)) => {
+                format!("the expression was not tried on the topic's messages: {error}")
+            }
+            (_, None) => result,
+            (_, Some(error)) => format!("{result}; others were not read: {error}"),
+        }
+    }
+
+    pub(crate) fn hints(&self) -> Vec<String> {
+        let verdicts = self.verdicts.borrow();
+        let failures = verdicts.first_failure.iter().map(|error| {
+            format!(
+                "the error policy would decide on {}, the first because {error}",
+                text::count(verdicts.failed, "message")
+            )
+        });
+        failures.chain(self.run.hints()).collect()
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let Verdicts {
+            messages,
+            kept,
+            failed,
+            ..
+        } = *self.verdicts.borrow();
+        json!({
+            "messages": messages, "kept": kept, "failed": failed, "error": self.read_error,
+            "mismatches": json_of(&self.run.mismatches().kinds), "hints": self.hints(),
+        })
+    }
+}

@@ -1,0 +1,430 @@
+//! Runs a where expression against one message, and records the mismatches that it meets.
+
+use std::cell::{Cell, OnceCell, RefCell};
+
+use super::body::{Child, Document, Field, MAX_STEPS, UnreadableBody, children};
+use super::decimal::Decimal;
+use super::find::{Found, Names};
+use super::mismatch::{Expected, Mismatch, Subject, Type};
+use super::parser::{Constant, Expression, Function, Order};
+use super::paths::{PathId, Paths, ROOT, Step};
+use super::tally::MismatchTally;
+use super::value::Value;
+
+/// What the comparison of one element costs of [`MAX_STEPS`].
+const STEPS_PER_COMPARISON: usize = 10;
+
+/// `None` is SQL's unknown.
+type Truth = Option<bool>;
+
+/// One side of a comparison.
+#[derive(Clone, Copy)]
+struct Operand<'v> {
+    expression: &'v Expression,
+    value: Value<'v>,
+}
+
+pub(super) struct Evaluation<'e, 'm> {
+    pub(super) paths: &'e Paths,
+    pub(super) names: &'e Names,
+    pub(super) properties: Found<'e, 'm>,
+    pub(super) read_document: &'e dyn Fn() -> Result<Document<'m>, UnreadableBody>,
+    pub(super) document: OnceCell<Option<Document<'m>>>,
+    /// The first error. With one, the verdict means nothing.
+    pub(super) error: OnceCell<UnreadableBody>,
+    pub(super) steps: Cell<usize>,
+    pub(super) tally: RefCell<&'e mut MismatchTally>,
+}
+
+/// AND (`decisive` false) and OR (`decisive` true): the first decisive operand ends the chain.
+fn chain(operands: impl IntoIterator<Item = Truth>, decisive: bool) -> Truth {
+    let mut result = Some(!decisive);
+    for operand in operands {
+        match operand {
+            Some(value) if value == decisive => return operand,
+            Some(_) => {}
+            None => result = None,
+        }
+    }
+    result
+}
+
+/// Conditions.
+impl Evaluation<'_, '_> {
+    /// SQL's AND goes on after an unknown. Stopping there lets `TAGS = 'json' AND …` pass over the body of a message without a tag.
+    pub(super) fn is_true(&self, condition: &Expression) -> bool {
+        match condition {
+            Expression::And(parts) => parts.iter().all(|part| self.is_true(part)),
+            Expression::Or(parts) => parts.iter().any(|part| self.is_true(part)),
+            _ => self.truth(condition) == Some(true),
+        }
+    }
+
+    fn truth(&self, condition: &Expression) -> Truth {
+        match condition {
+            Expression::Constant(Constant::Bool(value)) => Some(*value),
+            Expression::Not(inner) => self.truth(inner).map(|value| !value),
+            Expression::And(parts) => chain(parts.iter().map(|part| self.truth(part)), false),
+            Expression::Or(parts) => chain(parts.iter().map(|part| self.truth(part)), true),
+            Expression::IsNull(inner) => self.test(inner, |inner| Some(inner.value.is_null())),
+            Expression::IsNotNull(inner) => self.test(inner, |inner| Some(!inner.value.is_null())),
+            Expression::Equal(left, right) => {
+                self.test_pair(left, right, |left, right| self.equals_any(left, [right]))
+            }
+            Expression::NotEqual(left, right) => self.test_pair(left, right, |left, right| {
+                Some(!self.equals_any(left, [right])?)
+            }),
+            Expression::Compare(order, left, right) => {
+                self.test_pair(left, right, |left, right| {
+                    self.is_ordered(*order, left, right)
+                })
+            }
+            Expression::OneOf {
+                operand,
+                values,
+                negated,
+            } => self.one_of(operand, values, *negated),
+            Expression::AnyBetween {
+                operand,
+                bounds,
+                negated,
+            } => self.any_between(operand, bounds, *negated),
+            // As in a subscription, a search is never unknown.
+            Expression::Search { wanted, .. } if wanted.is_empty() => Some(false),
+            Expression::Search {
+                within,
+                wanted,
+                place,
+                negated,
+            } => self.test(within, |within| {
+                let text = self.searched_text(within);
+                Some(text.is_some_and(|text| place.finds(wanted, text) != *negated))
+            }),
+            Expression::Like {
+                operand,
+                pattern,
+                negated,
+            } => self.test(operand, |operand| {
+                Some(pattern.matches(self.read(self.searched_text(operand)?)?) != *negated)
+            }),
+            // Of these, the parser lets only NULL be a condition of a where expression.
+            Expression::Constant(_)
+            | Expression::Property(_)
+            | Expression::Field(_)
+            | Expression::Elements { .. }
+            | Expression::Call(..)
+            | Expression::Negate(_)
+            | Expression::AsBool(_)
+            | Expression::In { .. } => None,
+        }
+    }
+
+    /// With `[*]`, the result says whether the test is true for any element, and is never unknown.
+    fn test(&self, expression: &Expression, test: impl Fn(Operand<'_>) -> Truth) -> Truth {
+        if !expression.has_wildcard() {
+            return test(self.operand(expression));
+        }
+        Some(self.any_value(expression, &|value| {
+            test(Operand { expression, value }) == Some(true)
+        }))
+    }
+
+    /// Evaluates the side without `[*]` only once.
+    fn test_pair(
+        &self,
+        left: &Expression,
+        right: &Expression,
+        test: impl Fn(Operand<'_>, Operand<'_>) -> Truth,
+    ) -> Truth {
+        if left.has_wildcard() {
+            let right = self.operand(right);
+            self.test(left, |left| test(left, right))
+        } else {
+            let left = self.operand(left);
+            self.test(right, |right| test(left, right))
+        }
+    }
+
+    fn one_of(&self, left: &Expression, values: &[Expression], negated: bool) -> Truth {
+        let values = values.iter().map(|value| self.operand(value));
+        if !left.has_wildcard() {
+            return Some(self.equals_any(self.operand(left), values)? != negated);
+        }
+        let values = Vec::from_iter(values);
+        self.test(left, |left| {
+            self.spend((values.len() - 1) * STEPS_PER_COMPARISON)?;
+            Some(self.equals_any(left, values.iter().copied())? != negated)
+        })
+    }
+
+    fn any_between(&self, left: &Expression, bounds: &[Expression; 2], negated: bool) -> Truth {
+        let (low, high) = (self.operand(&bounds[0]), self.operand(&bounds[1]));
+        self.test(left, |left| {
+            let halves = [
+                self.is_ordered(Order::GreaterOrEqual, left, low),
+                self.is_ordered(Order::LessOrEqual, left, high),
+            ];
+            Some(chain(halves, false)? != negated)
+        })
+    }
+
+    /// A list may mix types on purpose, so there is a mismatch only if no value in it fits.
+    fn equals_any<'v>(
+        &self,
+        left: Operand<'_>,
+        values: impl IntoIterator<Item = Operand<'v>>,
+    ) -> Truth {
+        let mut has_fit = false;
+        let mut misfit = None;
+        let comparisons = values.into_iter().map(|right| {
+            let is_equal = left.value.equals(right.value);
+            has_fit |= is_equal.is_some();
+            is_equal.or_else(|| {
+                misfit.get_or_insert(right);
+                left.value.equals_across_types(right.value)
+            })
+        });
+        let truth = chain(comparisons, true);
+        if !has_fit && let Some(right) = misfit {
+            self.record_pair(left, right);
+        }
+        truth
+    }
+
+    /// Only the expression can ask for the order of texts: between two fields, `"9"` would be greater than `"10"`.
+    fn is_ordered(&self, order: Order, left: Operand<'_>, right: Operand<'_>) -> Truth {
+        let ordering = if left.expression.is_text() || right.expression.is_text() {
+            left.value.text_order(right.value)
+        } else {
+            left.value.number_order(right.value)
+        };
+        if ordering.is_none() {
+            self.record_pair(left, right);
+        }
+        Some(order.holds(ordering?))
+    }
+
+    fn searched_text<'v>(&self, operand: Operand<'v>) -> Option<&'v str> {
+        let text = operand.value.text();
+        if text.is_none() {
+            self.record(operand, Expected::Searchable);
+        }
+        text
+    }
+}
+
+/// Values.
+impl<'m> Evaluation<'_, 'm> {
+    /// `expression` has no `[*]`.
+    fn operand<'v>(&'v self, expression: &'v Expression) -> Operand<'v> {
+        let value = match expression {
+            Expression::Constant(constant) => constant.value(),
+            Expression::Property(name) => self
+                .properties
+                .get(name)
+                .map_or(Value::Null, Value::Property),
+            Expression::Field(path) => self.field(*path, *path),
+            Expression::Negate(inner) => self.negate(self.operand(inner)),
+            Expression::Call(function, inner) => self.call(*function, self.operand(inner)),
+            condition => self.truth(condition).map_or(Value::Null, Value::Bool),
+        };
+        Operand { expression, value }
+    }
+
+    fn any_value(&self, operand: &Expression, test: &dyn Fn(Value<'_>) -> bool) -> bool {
+        match operand {
+            Expression::Negate(expression) => self.any_value(expression, &|value| {
+                test(self.negate(Operand { expression, value }))
+            }),
+            Expression::Call(function, expression) => self.any_value(expression, &|value| {
+                test(self.call(*function, Operand { expression, value }))
+            }),
+            Expression::Elements { path, route } => {
+                let array = self.field(self.paths.nodes[route[0]].parent, *path);
+                self.any_along(array, route, &|value| {
+                    self.tally.borrow_mut().record_field(*path, value);
+                    test(value)
+                })
+            }
+            _ => test(self.operand(operand).value),
+        }
+    }
+
+    /// Whether `test` is true for any value that `route` leads to from `value`.
+    fn any_along(
+        &self,
+        value: Value<'_>,
+        route: &[PathId],
+        test: &dyn Fn(Value<'_>) -> bool,
+    ) -> bool {
+        let [next, rest @ ..] = route else {
+            return self.spend(STEPS_PER_COMPARISON).is_some() && test(value);
+        };
+        let descend = |child: Option<Child<'_>>| {
+            let field = child.and_then(|child| self.or_fail(self.document()?.field(child.json)));
+            self.any_along(field.as_ref().map_or(Value::Null, Field::value), rest, test)
+        };
+        match (&self.paths.nodes[*next].step, value) {
+            // A missing field is NULL, but a missing array has no elements.
+            (_, Value::Null) => {
+                let is_wildcard =
+                    |path: &PathId| self.paths.nodes[*path].step == Some(Step::Wildcard);
+                self.spend(route.len()).is_some()
+                    && !route.iter().any(is_wildcard)
+                    && self.any_along(value, &[], test)
+            }
+            (Some(Step::Wildcard), Value::Array(json) | Value::Object(json)) => {
+                self.children(json).any(|child| descend(Some(child)))
+            }
+            // As in SQL/JSON's lax mode, a single value is an array of one.
+            (Some(Step::Wildcard), _) => self.any_along(value, rest, test),
+            (Some(Step::Element(index)), Value::Array(json)) => {
+                descend(self.children(json).nth(*index))
+            }
+            (Some(Step::Member(name)), Value::Object(json)) => descend(
+                self.children(json)
+                    .filter(|child| child.has_name(name))
+                    .last(),
+            ),
+            _ => {
+                self.record_dead_end(value, *next, route[route.len() - 1]);
+                descend(None)
+            }
+        }
+    }
+
+    /// The value of `path`, which is `whole_path` up to its first `[*]`.
+    fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
+        let Some(Document { fields, .. }) = self.document() else {
+            return Value::Null;
+        };
+        let mut next = path;
+        while next != ROOT && fields[next].value().is_null() {
+            let node = &self.paths.nodes[next];
+            match (&node.step, fields[node.parent].value()) {
+                (_, Value::Null)
+                | (Some(Step::Member(_)), Value::Object(_))
+                | (Some(Step::Element(_)), Value::Array(_)) => next = node.parent,
+                (_, parent) => {
+                    self.record_dead_end(parent, next, whole_path);
+                    return Value::Null;
+                }
+            }
+        }
+        let value = fields[path].value();
+        self.tally.borrow_mut().record_field(path, value);
+        value
+    }
+
+    fn negate<'v>(&self, operand: Operand<'v>) -> Value<'v> {
+        let negated = match operand.value {
+            Value::Long(length) => Some(Value::Long(-length)),
+            value => value.decimal().map(Decimal::negated).map(Value::Decimal),
+        };
+        negated.unwrap_or_else(|| {
+            self.record(operand, Expected::ComparableWith(Type::Number));
+            Value::Null
+        })
+    }
+
+    fn call<'v>(&self, function: Function, argument: Operand<'v>) -> Value<'v> {
+        use Value::{Array, Bool, Long, Object, Property, Text};
+        let result = match (function, argument.value) {
+            (Function::Length, Array(json) | Object(json)) => {
+                Some(Long(self.children(json).count() as i64))
+            }
+            (Function::Length, Text(text) | Property(text)) => self
+                .read(text)
+                .map(|text| Long(text.chars().count() as i64)),
+            (Function::CastToNumber, Text(text) | Property(text)) => {
+                Decimal::cast(text).map(Value::Decimal)
+            }
+            (Function::CastToNumber, number @ Value::Decimal(_)) => Some(number),
+            (Function::CastToText, Text(text) | Property(text)) => Some(Text(text)),
+            (Function::CastToText, Value::Decimal(number)) => Some(Text(number.text)),
+            (Function::CastToText, Bool(flag)) => Some(Text(if flag { "true" } else { "false" })),
+            _ => None,
+        };
+        result.unwrap_or_else(|| {
+            self.record(argument, Expected::ArgumentOf(function));
+            Value::Null
+        })
+    }
+
+    fn document(&self) -> Option<&Document<'m>> {
+        self.document
+            .get_or_init(|| self.or_fail((self.read_document)()))
+            .as_ref()
+    }
+
+    fn children<'j>(&self, json: &'j str) -> impl Iterator<Item = Child<'j>> {
+        self.read(json).into_iter().flat_map(children)
+    }
+
+    /// Pays for one pass over a text.
+    fn read<'t>(&self, text: &'t str) -> Option<&'t str> {
+        self.spend(text.len()).map(|()| text)
+    }
+
+    fn spend(&self, steps: usize) -> Option<()> {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        if self.steps.get() > MAX_STEPS {
+            return self.or_fail(Err(UnreadableBody::TooManySteps));
+        }
+        Some(())
+    }
+
+    fn or_fail<T>(&self, result: Result<T, UnreadableBody>) -> Option<T> {
+        result
+            .map_err(|error| self.error.get_or_init(|| error))
+            .ok()
+    }
+}
+
+/// Mismatches. NULL is never one.
+impl Evaluation<'_, '_> {
+    /// Blames the side that the author more likely has to change.
+    fn record_pair(&self, left: Operand<'_>, right: Operand<'_>) {
+        let suspicion = |side: Operand<'_>| {
+            (
+                side.expression.is_reference(),
+                side.value.is_structure(),
+                side.value.decimal().is_none(),
+            )
+        };
+        let (blamed, other) = if suspicion(right) > suspicion(left) {
+            (right, left)
+        } else {
+            (left, right)
+        };
+        if let Some(other) = Type::of(other.value) {
+            self.record(blamed, Expected::ComparableWith(other));
+        }
+    }
+
+    fn record(&self, operand: Operand<'_>, expected: Expected) {
+        let subject = match operand.expression {
+            Expression::Field(path) | Expression::Elements { path, .. } => {
+                Some(Subject::Path(*path))
+            }
+            Expression::Property(name) => self.names.index_of(name).map(Subject::Property),
+            _ => None,
+        };
+        if let (Some(subject), Some(found)) = (subject, Type::of(operand.value)) {
+            self.tally.borrow_mut().record(Mismatch {
+                subject,
+                found,
+                expected,
+            });
+        }
+    }
+
+    /// The step to `next` does not fit the type of `value`.
+    fn record_dead_end(&self, value: Value<'_>, next: PathId, whole_path: PathId) {
+        let expression = &Expression::Field(self.paths.nodes[next].parent);
+        self.record(
+            Operand { expression, value },
+            Expected::ParentOf { next, whole_path },
+        );
+    }
+}

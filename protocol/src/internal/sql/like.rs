@@ -1,0 +1,68 @@
+//! The patterns of LIKE. A match follows all positions in the pattern at once, as the bits of one word, so it never backtracks.
+
+use std::collections::BTreeMap;
+
+/// Bit `n` stands for the position after `n` characters of the pattern, not counting `%`.
+type Positions = u128;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Pattern {
+    /// The positions before each literal character.
+    literals: BTreeMap<char, Positions>,
+    /// The positions before a `_`.
+    any_character: Positions,
+    /// The positions of a `%`.
+    any_text: Positions,
+    end: Positions,
+}
+
+impl Pattern {
+    pub(super) fn parse(text: &str, escape: Option<char>) -> Result<Self, &'static str> {
+        // Databases disagree on whether a backslash escapes by default.
+        if escape.is_none() && (text.contains(r"\%") || text.contains(r"\_")) {
+            return Err(
+                r"a backslash before % or _ needs ESCAPE '\', or another ESCAPE if it stands for itself",
+            );
+        }
+        let mut pattern = Self {
+            literals: BTreeMap::new(),
+            any_character: 0,
+            any_text: 0,
+            end: 1,
+        };
+        let mut characters = text.chars();
+        while let Some(character) = characters.next() {
+            let positions = match character {
+                _ if Some(character) == escape => {
+                    let literal = characters
+                        .next()
+                        .filter(|next| ['%', '_', character].contains(next))
+                        .ok_or("the escape character of LIKE must stand before %, _ or itself")?;
+                    pattern.literals.entry(literal).or_default()
+                }
+                '%' => {
+                    pattern.any_text |= pattern.end;
+                    continue;
+                }
+                '_' => &mut pattern.any_character,
+                literal => pattern.literals.entry(literal).or_default(),
+            };
+            *positions |= pattern.end;
+            pattern.end = pattern.end.checked_mul(2).ok_or("a pattern of LIKE has at most 127 characters besides %: use CONTAINS for a longer text")?;
+        }
+        Ok(pattern)
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        let mut reached: Positions = 1;
+        for character in text.chars() {
+            let is_decided = reached == 0 || reached & self.end & self.any_text != 0;
+            if is_decided {
+                break;
+            }
+            let fitting = self.any_character | self.literals.get(&character).unwrap_or(&0);
+            reached = ((reached & fitting) << 1) | (reached & self.any_text);
+        }
+        reached & self.end != 0
+    }
+}

@@ -1,0 +1,126 @@
+//! A value whose type does not fit what an expression does with it, and what to write instead.
+//! A hint quotes neither a message nor a constant, because people who may read neither see it in metrics and health.
+
+use super::decimal::Decimal;
+use super::parser::Function;
+use super::paths::{PathId, Paths, Step};
+use super::value::Value;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Subject {
+    Path(PathId),
+    /// Its index among the expression's property names.
+    Property(usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Type {
+    Boolean,
+    Number,
+    /// A text that CAST can read as a number.
+    NumericText,
+    Text,
+    Array,
+    Object,
+}
+
+impl Type {
+    /// `None` for NULL.
+    pub(super) fn of(value: Value<'_>) -> Option<Self> {
+        Some(match value {
+            Value::Null => return None,
+            Value::Bool(_) => Self::Boolean,
+            Value::Int(_) | Value::Long(_) | Value::Double(_) | Value::Decimal(_) => Self::Number,
+            Value::Text(text) | Value::Property(text) => {
+                Decimal::cast(text).map_or(Self::Text, |_| Self::NumericText)
+            }
+            Value::Array(_) => Self::Array,
+            Value::Object(_) => Self::Object,
+        })
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Boolean => "boolean",
+            Self::Number => "number",
+            Self::NumericText | Self::Text => "text",
+            Self::Array => "array",
+            Self::Object => "object",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expected {
+    ComparableWith(Type),
+    Searchable,
+    ArgumentOf(Function),
+    /// An object or an array in which `whole_path` can go on to `next`.
+    ParentOf {
+        next: PathId,
+        whole_path: PathId,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mismatch {
+    pub(super) subject: Subject,
+    pub(super) found: Type,
+    pub(super) expected: Expected,
+}
+
+impl Mismatch {
+    /// `path` is the text of the subject.
+    pub(super) fn hint(self, path: &str, paths: &Paths) -> String {
+        use Expected::{ArgumentOf, ComparableWith, ParentOf, Searchable};
+        use Type::{Array, Boolean, Number, NumericText, Object, Text};
+        match (self.found, self.expected) {
+            (_, ParentOf { next, whole_path }) => self.dead_end_hint(
+                path,
+                paths.nodes[next].step.as_ref(),
+                &paths.text(whole_path),
+            ),
+            (Array, ComparableWith(Number)) => {
+                format!("write {path}[*] for any element, or LENGTH({path}) for their number")
+            }
+            (Array, _) => {
+                format!("write {path}[*] = … for any element, or NOT ({path}[*] = …) for none")
+            }
+            (Object, _) => format!("name one of its fields, as in {path}.name"),
+            (_, ArgumentOf(Function::Length)) => format!("compare {path} itself, without LENGTH"),
+            (Boolean, _) => format!("write {path} = TRUE or {path} = FALSE, without quotes"),
+            (Number, ComparableWith(Boolean)) => {
+                format!("compare it with a number, as in {path} = 1")
+            }
+            (Number, Searchable) => format!("write CAST({path} AS TEXT)"),
+            (Number, _) => "compare it with a number, without quotes".to_owned(),
+            (Text | NumericText, ComparableWith(Boolean)) => {
+                format!("compare it with a text in quotes, or write {path} IS NOT NULL")
+            }
+            (NumericText, _) => format!("write CAST({path} AS NUMBER)"),
+            (Text, ComparableWith(Text)) => {
+                format!("write CAST({path} AS TEXT) to order two texts")
+            }
+            (Text, _) => "the text is no number, so compare it with a text in quotes".to_owned(),
+        }
+    }
+
+    fn dead_end_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
+        let rest = &whole_path[path.len()..];
+        let means_length = matches!(rest, ".length" | ".size" | ".count");
+        match (self.found, step) {
+            (Type::Array, _) if means_length => {
+                format!("write LENGTH({path}), or {path}[*]{rest} for a field of any element")
+            }
+            (Type::Array, _) => format!("write {path}[*]{rest} for any element"),
+            (Type::Text | Type::NumericText, _) if means_length => format!("write LENGTH({path})"),
+            (Type::Object, Some(step)) => {
+                format!("leave out {step}, or write a field's name in quotes")
+            }
+            (Type::Text, _) => format!(
+                "a text has no {rest}, so compare {path} itself, or stop the producer from encoding JSON twice"
+            ),
+            _ => format!("it has no {rest}, so compare {path} itself"),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The grammar that only where expressions have. Its words are no keywords, so that properties can have such names.
+
+use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
+
+/// INTEGER is not among them, because a cast never rounds.
+const CAST_TYPES: [(&str, Function); 8] = [
+    ("NUMBER", Function::CastToNumber),
+    ("NUMERIC", Function::CastToNumber),
+    ("DECIMAL", Function::CastToNumber),
+    ("REAL", Function::CastToNumber),
+    ("FLOAT", Function::CastToNumber),
+    ("DOUBLE", Function::CastToNumber),
+    ("TEXT", Function::CastToText),
+    ("VARCHAR", Function::CastToText),
+];
+
+impl Parser<'_> {
+    pub(super) fn take_word(&mut self, word: &str) -> Result<bool, SelectorError> {
+        let is_there = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
+        if is_there {
+            self.advance()?;
+        }
+        Ok(is_there)
+    }
+
+    pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
+        let (left, right) = (&left.expression, &right.expression);
+        // Comparing all pairs would take quadratic time.
+        if left.has_wildcard() && right.has_wildcard() {
+            return Err(self.wrong("only one side of a comparison can have [*]"));
+        }
+        let may_fit = left.is_reference()
+            || right.is_reference()
+            || left.is_text() && right.is_text()
+            || left.is_number() && right.is_number();
+        if (left.is_call() || right.is_call()) && !may_fit {
+            return Err(self.wrong("the result of CAST or LENGTH is compared with another type"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_searchable(&self, operand: &Node) -> Result<(), SelectorError> {
+        if operand.expression.is_call() && operand.expression.is_number() {
+            return Err(self.wrong("only a text can be searched, not a number"));
+        }
+        Ok(())
+    }
+
+    /// The current token is the parenthesis after the function's name.
+    pub(super) fn call(&mut self, name: &str) -> Parsed {
+        let is_cast = name.eq_ignore_ascii_case("CAST");
+        if !is_cast && !name.eq_ignore_ascii_case("LENGTH") {
+            return Err(self.wrong("the only functions are LENGTH(path) and CAST(path AS type)"));
+        }
+        self.advance()?;
+        self.deeper()?;
+        let argument = self.primary()?;
+        self.open -= 1;
+        if !argument.expression.is_reference() {
+            return Err(self.wrong("CAST and LENGTH need a path or a property name"));
+        }
+        let function = if is_cast {
+            self.cast_type()?
+        } else {
+            Function::Length
+        };
+        self.expect(Token::Symbol(")"), ") to close the function")?;
+        self.node(
+            Expression::Call(function, Box::new(argument.expression)),
+            argument.depth,
+        )
+    }
+
+    fn cast_type(&mut self) -> Result<Function, SelectorError> {
+        if self.take_word("AS")? {
+            for (word, function) in CAST_TYPES {
+                if self.take_word(word)? {
+                    return Ok(function);
+                }
+            }
+        }
+        Err(self.unexpected("AS NUMBER or AS TEXT"))
+    }
+
+    /// The rest of a list of IN.
+    pub(super) fn one_of(&mut self, left: Node, negated: bool) -> Parsed {
+        if !left.expression.is_reference() && !left.expression.is_call() {
+            return Err(self.wrong("IN needs a path or a property name on its left"));
+        }
+        let mut values = Vec::new();
+        let mut below = left.depth;
+        self.deeper()?;
+        while values.is_empty() || self.take(&Token::Symbol(","))? {
+            let value = self.equal_operand(&left)?;
+            if value.expression.has_wildcard() {
+                return Err(self.wrong("[*] cannot stand in the list of IN: compare it with ="));
+            }
+            // The list is a level of its own.
+            below = below.max(value.depth + 1);
+            values.push(value.expression);
+        }
+        self.open -= 1;
+        self.expect(Token::Symbol(")"), ") behind the list of IN")?;
+        let operand = Box::new(left.expression);
+        self.node(
+            Expression::OneOf {
+                operand,
+                values,
+                negated,
+            },
+            below,
+        )
+    }
+
+    pub(super) fn any_between(&self, left: Node, low: Node, high: Node, negated: bool) -> Parsed {
+        self.check_ordered(&left, &low)?;
+        self.check_ordered(&left, &high)?;
+        let between = Expression::AnyBetween {
+            operand: Box::new(left.expression),
+            bounds: Box::new([low.expression, high.expression]),
+            negated,
+        };
+        self.node(between, left.depth.max(low.depth).max(high.depth))
+    }
+
+    /// The current token is the pattern.
+    pub(super) fn like(&mut self, left: Node, negated: bool) -> Parsed {
+        if !left.expression.is_reference() && !left.expression.is_text() {
+            return Err(self.wrong("LIKE needs a text on its left"));
+        }
+        let text = self.text("a pattern in quotes behind LIKE")?;
+        let escape = if self.take_word("ESCAPE")? {
+            let escape = self.text("a character in quotes behind ESCAPE")?.parse();
+            Some(escape.map_err(|_| self.wrong("ESCAPE takes exactly one character"))?)
+        } else {
+            None
+        };
+        let pattern = Pattern::parse(&text, escape).map_err(|what| self.wrong(what))?;
+        let like = Expression::Like {
+            operand: Box::new(left.expression),
+            pattern: Box::new(pattern),
+            negated,
+        };
+        self.node(like, left.depth)
+    }
+
+    fn text(&mut self, expected: &'static str) -> Result<String, SelectorError> {
+        let Token::Text(text) = self.token.clone() else {
+            return Err(self.unexpected(expected));
+        };
+        self.advance()?;
+        Ok(text)
+    }
+}

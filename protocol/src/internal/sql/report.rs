@@ -1,0 +1,124 @@
+//! The mismatches of an expression, as filter servers report them to brokers, and brokers to tools.
+
+use std::cmp::Reverse;
+
+use crate::body::body;
+use crate::properties::name::{KEYS, TAGS};
+
+/// A report keeps this many kinds, the most frequent ones. Each is a series of a metric.
+pub(super) const MAX_KINDS: usize = 16;
+/// Longer paths and hints are cut, so that the reports of a broker's thousand attachments fit a frame.
+const MAX_TEXT_BYTES: usize = 240;
+/// Stands for the type of a property that no message has.
+const MISSING: &str = "missing";
+
+body! {
+    /// How often one kind of mismatch has occurred.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct MismatchCount: Standard {
+        /// What to write instead.
+        hint: String = "hint";
+        /// The number of messages.
+        messages: i64 = "messages";
+        /// A path, or a property's name.
+        path: String = "path";
+        /// `text`, `number`, `boolean`, `array`, `object` or `missing`.
+        found: String = "type";
+    }
+}
+
+impl MismatchCount {
+    pub(super) fn missing_property(name: &str, messages: i64) -> Self {
+        let hint = match name {
+            TAGS | KEYS => "let the producer set it, or leave out the condition".to_owned(),
+            _ => format!(
+                "write $.{} for a field of the body, or '{name}' in quotes for a text",
+                name.trim_start_matches('$')
+            ),
+        };
+        Self {
+            hint,
+            messages,
+            path: name.to_owned(),
+            found: MISSING.to_owned(),
+        }
+    }
+
+    /// Whether this is a property that no message has.
+    pub fn is_missing_property(&self) -> bool {
+        self.found == MISSING
+    }
+
+    /// Says what has happened among `checked` messages, and what to write instead.
+    pub fn sentence(&self, checked: i64) -> String {
+        let Self {
+            hint,
+            messages,
+            path,
+            found,
+        } = self;
+        let noun = if checked == 1 { "message" } else { "messages" };
+        if self.is_missing_property() {
+            format!("the property {path} is missing in {messages} of {checked} {noun}: {hint}")
+        } else {
+            format!("{path} has the type {found} in {messages} of {checked} {noun}: {hint}")
+        }
+    }
+}
+
+body! {
+    /// The mismatches of one expression.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct MismatchReport: Standard {
+        /// Messages that the expression kept or dropped.
+        checked: i64 = "checked";
+        /// The most frequent first.
+        kinds: Vec<MismatchCount> = "kinds";
+        /// Messages with at least one value of the wrong type.
+        mistyped: i64 = "mistyped";
+    }
+}
+
+impl MismatchReport {
+    /// The field of a filter server's answer to code 31012 that holds the report on that batch, as JSON.
+    pub const FIELD: &str = "mismatches";
+
+    /// Adds the report on other messages.
+    pub fn add(&mut self, other: &Self) {
+        self.checked += other.checked;
+        self.mistyped += other.mistyped;
+        self.add_kinds(other.kinds.iter().cloned());
+    }
+
+    pub(super) fn add_kinds(&mut self, kinds: impl Iterator<Item = MismatchCount>) {
+        for mut new in kinds {
+            (new.path, new.hint) = (short_line(&new.path), short_line(&new.hint));
+            let known = self.kinds.iter_mut().find(|known| {
+                known.path == new.path && known.found == new.found && known.hint == new.hint
+            });
+            match known {
+                Some(known) => known.messages += new.messages,
+                None => self.kinds.push(new),
+            }
+        }
+        // A property that any message has is optional, and no mistake.
+        self.kinds
+            .retain(|kind| !kind.is_missing_property() || kind.messages == self.checked);
+        self.kinds.sort_by_key(|kind| Reverse(kind.messages));
+        self.kinds.truncate(MAX_KINDS);
+    }
+
+    /// A line for each kind.
+    pub fn sentences(&self) -> impl Iterator<Item = String> {
+        self.kinds.iter().map(|kind| kind.sentence(self.checked))
+    }
+}
+
+fn short_line(text: &str) -> String {
+    text.char_indices()
+        .take_while(|(at, _)| *at < MAX_TEXT_BYTES)
+        .map(|(_, c)| if c.is_control() { ' ' } else { c })
+        .collect()
+}
