@@ -354,7 +354,7 @@ fn an_expression_is_attached_to_a_topic_that_may_not_be_read() {
 
 #[test]
 fn the_error_policy_outlasts_a_switch_to_another_filter() {
-    let lab = lab_with(&orders());
+    let lab = lab_with(&[r#"{"a":true,"b":true}"#.to_owned()]);
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().display();
     std::fs::write(&file, DIVISIBLE).unwrap();
