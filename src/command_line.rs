@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use minimq_common::config::{Reading, Value};
-use minimq_common::grpc::AccessAddress;
+use minimq_common::internal::AccessAddress;
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};

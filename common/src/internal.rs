@@ -1,5 +1,6 @@
 //! Not for users: what our own crates share. It may change in any release.
 
+pub use crate::access_address::AccessAddress;
 pub use crate::byte_count::{ByteCount, Charge};
 pub use crate::config::live::LayeredConfig;
 pub use crate::config::sources::Given;

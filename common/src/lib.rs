@@ -16,6 +16,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access_address;
 #[doc(hidden)]
 pub mod acl;
 #[doc(hidden)]

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use minimq_common::acl::Request;
-use minimq_common::acl::internal::{Denied, Level, Rights, reload_changed_users};
+use minimq_common::acl::internal::{Denied, Level, Rights, ViaGateway, reload_changed_users};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +34,12 @@ impl Service for Handler {
 
     fn request(&self, gone: &mut CancellationToken, command: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
+        let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
+        if is_from_gateway && state.access.is_none() && !state.registration.broker_admits_anybody()
+        {
+            let remark = "unlike its broker, this filter server has no access control: turn that on, or use its inner address";
+            return answers.refuse(command.id(), response::NO_PERMISSION, remark);
+        }
         let rights = match check_access(state, &command, answers.connection()) {
             Ok(rights) => rights,
             Err(denied) => return answers.refuse(command.id(), denied.code(), &denied.remark()),
@@ -84,7 +91,7 @@ fn check_access(
     };
     // A change counts as soon as the broker has confirmed it. A reload only before refusals would miss a withdrawn right.
     reload_changed_users(access);
-    let source = connection.source();
+    let source = source_of(connection);
     let request = Request {
         code: command.code,
         fields: || command.ext.iter(),

@@ -10,6 +10,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
+use minimq_protocol::internal::gateway::ADMITS_ANYBODY_FIELD;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
 use parking_lot::Mutex;
@@ -46,6 +47,7 @@ impl BackOff {
 pub(crate) struct BrokerIdentity {
     pub(crate) name: String,
     pub(crate) id: i64,
+    admits_anybody: bool,
 }
 
 /// The registration of this server.
@@ -77,6 +79,13 @@ impl Registration {
     /// Sets the address to register. Only the first call has an effect.
     pub(crate) fn set_address(&self, address: String) {
         let _ = self.address.set(address);
+    }
+
+    pub(crate) fn broker_admits_anybody(&self) -> bool {
+        self.known
+            .borrow()
+            .as_ref()
+            .is_some_and(|broker| broker.admits_anybody)
     }
 
     /// The address for consumers.
@@ -170,6 +179,7 @@ impl Registration {
         let identity = BrokerIdentity {
             name: header.broker_name.to_owned(),
             id: header.broker_id,
+            admits_anybody: answer.ext.contains(ADMITS_ANYBODY_FIELD),
         };
         Ok((connection, identity))
     }

@@ -157,6 +157,7 @@ impl NameServer {
             fingerprints: Default::default(),
             master_addresses: Default::default(),
             access_addresses: Default::default(),
+            open_sets: Default::default(),
             changing_order: Mutex::default(),
             registered: DashMap::new(),
             slow: Semaphore::new(keys.max_slow_requests),

@@ -8,9 +8,8 @@ use std::time::Instant;
 
 use clap::Parser;
 use minimq_common::config::Config;
-use minimq_common::grpc::{
-    AccessAddress, PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options,
-};
+use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
+use minimq_common::internal::AccessAddress;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 use minimq_remoting::cannot_listen;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, ConfigError, Invalid, Sources, Value};
-use minimq_common::grpc::{AccessAddress, GrpcKeys};
+use minimq_common::grpc::GrpcKeys;
+use minimq_common::internal::AccessAddress;
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{names, tls};

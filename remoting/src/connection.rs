@@ -140,7 +140,7 @@ impl Connection {
         self.shared.origin.latencies.as_ref()
     }
 
-    /// Address of the other side, or of the client behind it if it is a trusted gateway. Access control needs [`Connection::source`].
+    /// Address of the other side, or of the client behind it if it is a trusted gateway. Access control needs `internal::source_of`.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
             Some(client) if client.is_believed => client.address,
@@ -149,7 +149,7 @@ impl Connection {
     }
 
     /// Where its requests come from.
-    pub fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> Source {
         Source {
             peer: self.shared.origin.peer.ip(),
             gateway_client: self

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use minimq_protocol::internal::gateway::Source;
+
 use crate::budget::{Budget, Budgets};
 use crate::registry::Registry;
 use crate::{Client, ClientConfig, Limits, ServerRequests, TlsError};
@@ -15,6 +17,11 @@ pub use crate::listener::Listener;
 pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
 pub use crate::opener::{Attempt, NewConnection, Opened, Opener};
+
+/// Where the requests of a connection come from, for access control.
+pub fn source_of(connection: &crate::Connection) -> Source {
+    connection.source()
+}
 
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.

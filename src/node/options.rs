@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use minimq_broker::BrokerConfig;
 use minimq_common::config::find_key;
-use minimq_common::grpc::AccessAddress;
+use minimq_common::internal::AccessAddress;
 use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;

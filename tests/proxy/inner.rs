@@ -260,11 +260,10 @@ async fn a_broker_is_unready_while_its_proxy_drains() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
-    let (builder, _outside) = in_container();
-    let lab = Lab {
-        cluster: builder.without_proxy().start().await.unwrap(),
-    };
-    let named = |keys: Keys| keys.set("namesrvAddr", lab.cluster.name_server());
+    let local = LocalCluster::start(1);
+    let name_server = &local.name_servers()[0];
+    let mut container = Container::start(&local, "store", &[]);
+    let named = |keys: Keys| keys.set("namesrvAddr", name_server);
     let folder = tempfile::tempdir().unwrap();
     let _other =
         LocalBroker::start(named(Keys::broker(folder.path())).set("brokerName", "other")).await;
@@ -276,9 +275,13 @@ async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
     };
     let proxy = internal::start(&named(Keys::proxy()).config(), timings).unwrap();
     let finding = format!("does not reach the master at {OUTSIDE}");
-    let is_found = || lab.line("clusterDiagnose").out.contains(&finding);
+    let is_found = || {
+        finish(tool().args(["clusterDiagnose", "-n", name_server]))
+            .out
+            .contains(&finding)
+    };
     WAIT.until("the finding", is_found);
     super::network::serving(&Sdk::connect(&proxy.local_addr().to_string(), "one").await).await;
-    lab.cluster.stop_role(Role::Broker(0)).await.unwrap();
+    container.program.stop();
     WAIT.until("the end of the finding", || !is_found());
 }

@@ -225,5 +225,6 @@ pub(crate) struct RegistrationExtras<'a> {
     pub(crate) fingerprint: &'a str,
     pub(crate) master_epoch: Option<i64>,
     pub(crate) master_address: Option<&'a str>,
+    pub(crate) admits_anybody: bool,
     pub(crate) access_address: Option<&'a str>,
 }

@@ -1,6 +1,6 @@
 //! Keys of the sockets (`NettyServerConfig` of RocketMQ 4.9.8).
 
-use minimq_common::grpc::AccessAddress;
+use minimq_common::internal::AccessAddress;
 
 use super::BrokerConfig;
 
@@ -68,6 +68,11 @@ minimq_common::config! {
 }
 
 impl BrokerConfig {
+    /// Whether it asks its clients for neither an account nor a certificate.
+    pub(crate) fn admits_anybody(&self) -> bool {
+        !self.broker.acl_enable && !self.users.authentication_enabled && !self.tls_auth_client
+    }
+
     pub(crate) fn check_access_address(&self) -> Result<(), String> {
         if self.server.access_address.is_some() && !self.grpc.gateway_enable {
             return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of them".to_owned());

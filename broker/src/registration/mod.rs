@@ -410,6 +410,7 @@ impl Registrar {
             fingerprint: &identity.fingerprint,
             master_epoch,
             master_address: keys.store.master_address.as_deref(),
+            admits_anybody: keys.admits_anybody(),
             access_address: keys
                 .server
                 .access_address

@@ -16,6 +16,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::{COMPARE_FIELD, MISMATCH_FIELD};
 use minimq_protocol::subscription::is_tag_type;
+use minimq_remoting::internal::source_of;
 
 use crate::base::Refusal;
 use crate::clients::{Member, check_expression_type};
@@ -76,7 +77,7 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         Vec::from_iter(members.iter().map(|member| member.client_id.to_string()));
     let has_gateway = members
         .iter()
-        .any(|member| member.connection.source().gateway_client.is_some());
+        .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
         // A client may be connected both directly and through the balancer, or still through a gateway that has vanished.
         // Its second share of the queues would have no reader.

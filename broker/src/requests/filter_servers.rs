@@ -3,6 +3,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
+use minimq_protocol::internal::gateway::ADMITS_ANYBODY_FIELD;
 use minimq_remoting::Connection;
 
 use crate::base::Refusal;
@@ -36,7 +37,12 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_name: &identity.name,
         broker_id: broker.config.get().broker.broker_id,
     };
-    Ok(success(request).with_header(&answer))
+    let mut answer = success(request).with_header(&answer);
+    // Only our own filter servers know the field.
+    if request.ext.contains(JUDGES) && broker.config.get().admits_anybody() {
+        answer.ext.push(ADMITS_ANYBODY_FIELD, "true");
+    }
+    Ok(answer)
 }
 
 /// Forgets the filter server of a closed connection at once.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::AccessControl;
-use super::check::Origin;
+use super::check::{Origin, ViaGateway};
 use crate::config::{Section, find_key, looks_secret};
 use crate::properties_file::PropertiesFile;
 
@@ -175,26 +175,35 @@ impl Drop for AuditedChange {
     }
 }
 
+/// As [`AccessControl::audit_change`], also for the client of a gateway.
+#[must_use]
+pub fn audit_change_via(
+    control: &AccessControl,
+    request: &Command,
+    source: Source,
+) -> AuditedChange {
+    let sender = control.sender_via(request, source);
+    let mut change = AuditedChange {
+        user: sender.name().to_owned(),
+        is_signed: sender.proved.is_some(),
+        from: source.to_string(),
+        request: request_name(request.code),
+        what: Vec::new(),
+        result: "unknown: the request was given up".to_owned(),
+    };
+    for (name, value) in request.ext.iter() {
+        if name != ACCESS_KEY && !looks_secret(name) {
+            change.add_field(name, value);
+        }
+    }
+    change
+}
+
 impl AccessControl {
     /// Begins the audit line of an administrative request that has passed its check.
     #[must_use]
-    pub fn audit_change(&self, request: &Command, source: impl Into<Source>) -> AuditedChange {
-        let source: Source = source.into();
-        let sender = self.sender_of(request, source);
-        let mut change = AuditedChange {
-            user: sender.name().to_owned(),
-            is_signed: sender.proved.is_some(),
-            from: source.to_string(),
-            request: request_name(request.code),
-            what: Vec::new(),
-            result: "unknown: the request was given up".to_owned(),
-        };
-        for (name, value) in request.ext.iter() {
-            if name != ACCESS_KEY && !looks_secret(name) {
-                change.add_field(name, value);
-            }
-        }
-        change
+    pub fn audit_change(&self, request: &Command, peer: IpAddr) -> AuditedChange {
+        audit_change_via(self, request, peer.into())
     }
 
     /// Writes the audit line for a slave that may not copy the log.

@@ -259,27 +259,6 @@ impl AccessControl {
         self.authorize_via(request, None, rights)
     }
 
-    /// As [`AccessControl::authorize`], for a peer that may have introduced a client as its gateway.
-    #[doc(hidden)]
-    pub fn authorize_via<'f, 'n, F, I>(
-        &self,
-        request: &Request<'_, F>,
-        gateway_client: Option<IpAddr>,
-        rights: impl IntoIterator<Item = Right<'n>>,
-    ) -> Result<(), Denied>
-    where
-        F: Fn() -> I,
-        I: IntoIterator<Item = (&'f str, &'f str)>,
-    {
-        let rules = self.rules.load();
-        let (name, is_signed) = request.credentials();
-        let origin = request.origin(gateway_client);
-        let passed = self.evaluate(&rules, origin, name, is_signed, rights);
-        passed
-            .map(drop)
-            .map_err(|failure| self.denied(name, request.code, failure))
-    }
-
     /// Finds out who has sent a request.
     ///
     /// # Errors
@@ -290,22 +269,6 @@ impl AccessControl {
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
         self.identify_via(request, None)
-    }
-
-    /// As [`AccessControl::identify`], for a peer that may have introduced a client as its gateway.
-    #[doc(hidden)]
-    pub fn identify_via<'f, F, I>(
-        &self,
-        request: &Request<'_, F>,
-        gateway_client: Option<IpAddr>,
-    ) -> Result<Caller, Denied>
-    where
-        F: Fn() -> I,
-        I: IntoIterator<Item = (&'f str, &'f str)>,
-    {
-        let (name, is_signed) = request.credentials();
-        let caller = self.caller(request.origin(gateway_client), name, is_signed);
-        self.require(&caller, []).map(|()| caller)
     }
 
     /// As [`AccessControl::identify`], for a request that the proxy at `peer` makes for an SDK client.
@@ -328,16 +291,8 @@ impl AccessControl {
     /// The sender of a request, whether it may pass or not.
     #[doc(hidden)]
     #[must_use]
-    pub fn sender_of(&self, command: &Command, source: impl Into<Source>) -> Caller {
-        let source = source.into();
-        let request = Request {
-            code: command.code,
-            fields: || command.ext.iter(),
-            body: &command.body,
-            peer: source.peer,
-        };
-        let (name, is_signed) = request.credentials();
-        self.caller(Origin::new(command.code, source), name, is_signed)
+    pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
+        self.sender_via(command, peer.into())
     }
 
     fn caller(
@@ -438,30 +393,6 @@ impl AccessControl {
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
         self.check_via(request, None, needs)
-    }
-
-    /// As [`AccessControl::check`], for a peer that may have introduced a client as its gateway.
-    #[doc(hidden)]
-    pub fn check_via<'f, 'n, F, I>(
-        &self,
-        request: &Request<'_, F>,
-        gateway_client: Option<IpAddr>,
-        needs: impl IntoIterator<Item = Need<'n>>,
-    ) -> Result<Pass, AclError>
-    where
-        F: Fn() -> I,
-        I: IntoIterator<Item = (&'f str, &'f str)>,
-    {
-        let (name, is_signed) = request.credentials();
-        let origin = request.origin(gateway_client);
-        let admin = self
-            .admin_codes
-            .binary_search(&request.code)
-            .map(|_| Right::ADMIN);
-        let rights = admin.into_iter().chain(needs.into_iter().map(right_of));
-        self.evaluate(&self.rules.load(), origin, name, is_signed, rights)
-            .map_err(|failure| failure.to_error(name, request.code))
-            .inspect_err(|error| self.refusals.of_request(name, origin, &error.to_string()))
     }
 
     /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the proxy's.
@@ -642,5 +573,111 @@ impl AccessControl {
             failure.to_reason(name, request_code)
         };
         Denied { code, reason }
+    }
+}
+
+/// The checks for a peer that may have introduced a client, as its gateway.
+pub trait ViaGateway {
+    /// As [`AccessControl::authorize`].
+    fn authorize_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        rights: impl IntoIterator<Item = Right<'n>>,
+    ) -> Result<(), Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>;
+
+    /// As [`AccessControl::identify`].
+    fn identify_via<'f, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+    ) -> Result<Caller, Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>;
+
+    /// As [`AccessControl::check`].
+    fn check_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        needs: impl IntoIterator<Item = Need<'n>>,
+    ) -> Result<Pass, AclError>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>;
+
+    /// The sender of a request, whether it may pass or not.
+    fn sender_via(&self, command: &Command, source: Source) -> Caller;
+}
+
+impl ViaGateway for AccessControl {
+    fn authorize_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        rights: impl IntoIterator<Item = Right<'n>>,
+    ) -> Result<(), Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
+        let rules = self.rules.load();
+        let (name, is_signed) = request.credentials();
+        let origin = request.origin(gateway_client);
+        let passed = self.evaluate(&rules, origin, name, is_signed, rights);
+        passed
+            .map(drop)
+            .map_err(|failure| self.denied(name, request.code, failure))
+    }
+
+    fn identify_via<'f, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+    ) -> Result<Caller, Denied>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
+        let (name, is_signed) = request.credentials();
+        let caller = self.caller(request.origin(gateway_client), name, is_signed);
+        self.require(&caller, []).map(|()| caller)
+    }
+
+    fn check_via<'f, 'n, F, I>(
+        &self,
+        request: &Request<'_, F>,
+        gateway_client: Option<IpAddr>,
+        needs: impl IntoIterator<Item = Need<'n>>,
+    ) -> Result<Pass, AclError>
+    where
+        F: Fn() -> I,
+        I: IntoIterator<Item = (&'f str, &'f str)>,
+    {
+        let (name, is_signed) = request.credentials();
+        let origin = request.origin(gateway_client);
+        let admin = self
+            .admin_codes
+            .binary_search(&request.code)
+            .map(|_| Right::ADMIN);
+        let rights = admin.into_iter().chain(needs.into_iter().map(right_of));
+        self.evaluate(&self.rules.load(), origin, name, is_signed, rights)
+            .map_err(|failure| failure.to_error(name, request.code))
+            .inspect_err(|error| self.refusals.of_request(name, origin, &error.to_string()))
+    }
+
+    fn sender_via(&self, command: &Command, source: Source) -> Caller {
+        let request = Request {
+            code: command.code,
+            fields: || command.ext.iter(),
+            body: &command.body,
+            peer: source.peer,
+        };
+        let (name, is_signed) = request.credentials();
+        self.caller(Origin::new(command.code, source), name, is_signed)
     }
 }

@@ -1,8 +1,8 @@
 //! Not for users: the parts of access control that our own crates share. They may change in any release.
 
-pub use super::audit::AuditedChange;
+pub use super::audit::{AuditedChange, audit_change_via};
 pub use super::catalog::CatalogUsers;
-pub use super::check::{Caller, Denied};
+pub use super::check::{Caller, Denied, ViaGateway};
 pub use super::first_users::{ConfiguredUsers, provide_users};
 pub use super::level::{Level, is_topic_of_group};
 pub use super::needs::{Ask, Row, TABLE, asks_of, rights_in_fields};

@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AuditedChange, CatalogUsers};
+use minimq_common::acl::internal::{AuditedChange, CatalogUsers, ViaGateway, audit_change_via};
 use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::catalog::map::{self, Reason};
 use minimq_remoting::Connection;
+use minimq_remoting::internal::source_of;
 
 use super::{Refusal, State, kv};
 use crate::catalog::{self, CommandLog};
@@ -62,6 +63,9 @@ const OF_BROKERS: [i32; 4] = [
     request::QUERY_DATA_VERSION,
     request::REPORT_MEMBER,
 ];
+
+const CLOSED_TO_GATEWAYS: &str = "this name server has no access control, and its brokers may have, so the request does not pass the \
+                                  proxy's port: set aclEnable at the name servers, or use their inner addresses";
 
 /// The settings for [`AccessControl`](minimq_common::acl::AccessControl).
 pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
@@ -116,7 +120,7 @@ impl State {
             // A user that the broker has just created or deleted counts at once.
             access.poll();
         }
-        let source = connection.source();
+        let source = source_of(connection);
         let checked = Request {
             code: request.code,
             fields: || request.ext.iter(),
@@ -141,12 +145,28 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
+    /// Without access control of its own, a name server trusts the clients of a gateway only if all brokers do.
+    fn is_closed_to(&self, connection: &Connection) -> bool {
+        if source_of(connection).gateway_client.is_none() {
+            return false;
+        }
+        let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
+        let open = self.open_sets.read();
+        sets.is_empty() || sets.keys().any(|set| !open.contains(set))
+    }
+
     pub(super) fn check_access(
         &self,
         request: &Command,
         connection: &Connection,
     ) -> Result<(), Refusal> {
         let Some(access) = &self.access else {
+            if !OPEN.contains(&request.code) && self.is_closed_to(connection) {
+                return Err(Refusal::With(
+                    response::NO_PERMISSION,
+                    CLOSED_TO_GATEWAYS.to_owned(),
+                ));
+            }
             return Ok(());
         };
         if OPEN.contains(&request.code) {
@@ -166,6 +186,12 @@ impl State {
         connection: &Connection,
     ) -> Result<(), map::Refusal> {
         let Some(access) = &self.access else {
+            if self.is_closed_to(connection) {
+                return Err(map::Refusal::new(
+                    Reason::Denied,
+                    CLOSED_TO_GATEWAYS.to_owned(),
+                ));
+            }
             return Ok(());
         };
         let cause = match self.check(access, request, connection) {
@@ -193,7 +219,7 @@ impl State {
         if is_routine || !is_change {
             return None;
         }
-        let mut change = access.audit_change(request, connection.source());
+        let mut change = audit_change_via(access, request, source_of(connection));
         if request.code == request::UPDATE_NAMESRV_CONFIG {
             change.add_settings::<NamesrvConfig>(&request.body);
         }

@@ -11,7 +11,9 @@ use minimq_protocol::header::{
     WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
 use minimq_protocol::internal::MASTER_ADDRESS_FIELD;
-use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, SetTopology, Topology};
+use minimq_protocol::internal::gateway::{
+    ACCESS_ADDRESS, ADMITS_ANYBODY_FIELD, SetTopology, Topology,
+};
 use minimq_remoting::Connection;
 
 use super::{Answered, Patience, Refusal, State, done, log, log_after};
@@ -82,6 +84,11 @@ impl State {
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
         if header.broker_id == 0 {
+            if request.ext.contains(ADMITS_ANYBODY_FIELD) {
+                self.open_sets.write().insert(header.broker_name.to_owned());
+            } else {
+                self.open_sets.write().remove(header.broker_name);
+            }
             for (addresses, field) in [
                 (&self.master_addresses, MASTER_ADDRESS_FIELD),
                 (&self.access_addresses, ACCESS_ADDRESS),

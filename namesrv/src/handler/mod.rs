@@ -66,6 +66,8 @@ pub(crate) struct State {
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
     /// By the address of each broker that has one.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
+    /// The sets whose masters admit anybody.
+    pub(crate) open_sets: RwLock<BTreeSet<String>>,
     pub(crate) changing_order: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,

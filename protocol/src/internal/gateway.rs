@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use crate::Command;
 use crate::body::body;
 
 /// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in the answer.
@@ -25,6 +26,13 @@ pub const CERTIFIED_FIELD: &str = "certified";
 /// In a request that a slave forwards: the IP address of its client.
 pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 
+/// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has come.
+pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
+
+/// In a broker's registration, and in its answer to that of a filter server: it admits anybody. Otherwise a name server or filter server
+/// without access control may rely on a firewall, and must not open up to the clients of a gateway.
+pub const ADMITS_ANYBODY_FIELD: &str = "admitsAnybody";
+
 /// The key with a set's advertised address, and the field of a registration that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
@@ -35,6 +43,34 @@ pub struct Source {
     pub peer: IpAddr,
     /// The client that the peer has introduced. Any peer can pose as a gateway.
     pub gateway_client: Option<IpAddr>,
+}
+
+impl Source {
+    /// The address of the client, if the peer tells the truth.
+    pub fn client(self) -> IpAddr {
+        self.gateway_client.unwrap_or(self.peer).to_canonical()
+    }
+
+    /// Lets a request that a slave forwards name the gateway, if there is one.
+    pub fn name_gateway_in(self, forwarded: &mut Command) {
+        if self.gateway_client.is_some() {
+            forwarded
+                .ext
+                .push(CLIENT_GATEWAY_FIELD, &self.peer.to_string());
+        }
+    }
+
+    /// The source that the slave has seen.
+    pub fn of_forwarded(forwarded: &Command, client: IpAddr) -> Self {
+        let gateway: Option<IpAddr> = forwarded
+            .ext
+            .get(CLIENT_GATEWAY_FIELD)
+            .and_then(|address| address.parse().ok());
+        Self {
+            peer: gateway.unwrap_or(client),
+            gateway_client: gateway.map(|_| client),
+        }
+    }
 }
 
 impl From<IpAddr> for Source {

@@ -31,7 +31,7 @@ pub(crate) async fn serve(
     stream: FrameStream,
     objection: Option<String>,
 ) {
-    let _counted = gateway.stats.connections.charge(1);
+    let _counted = gateway.stats.connections.clone();
     stream.reset_on_drop();
     let mut relay = Relay::new(
         ClientDialer {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use minimq_common::internal::ByteCount;
 use minimq_protocol::internal::gateway::Topology;
 use minimq_remoting::internal::{Dialer, FrameBudget, FrameQueue};
 use minimq_remoting::{Client, ClientConfig, TlsError, is_due};
@@ -28,9 +27,16 @@ pub(crate) struct ClientIdentity {
 
 #[derive(Default)]
 pub(crate) struct Stats {
-    pub(crate) connections: ByteCount,
+    /// Each connection has a clone.
+    pub(super) connections: Arc<()>,
     pub(crate) requests: AtomicU64,
     pub(crate) refusals: AtomicU64,
+}
+
+impl Stats {
+    pub(crate) fn connection_count(&self) -> usize {
+        Arc::strong_count(&self.connections) - 1
+    }
 }
 
 pub(crate) struct Gateway {

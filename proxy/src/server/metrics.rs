@@ -64,7 +64,7 @@ impl Monitored for Port {
             (
                 "minimq_proxy_gateway_connections",
                 "Open connections of classic clients",
-                self.gateway.stats.connections.get(),
+                self.gateway.stats.connection_count(),
             ),
             (
                 "minimq_proxy_gateway_buffered_bytes",

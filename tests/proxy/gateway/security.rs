@@ -91,6 +91,15 @@ accounts:
     lab.topic("T", 1);
     let inner =
         TopicRouteData::from_json(&Peer::connect(lab.name_server()).call(route()).body).unwrap();
+    let from_slave = send().with_ext("clientAddress", "127.0.0.1");
+    let for_gateway = from_slave.clone().with_ext("clientGateway", "127.0.0.1");
+    let mut slave = Peer::connect(lab.broker(0));
+    slave.expect(signed("the-admin", from_slave), SUCCESS, "");
+    slave.expect(
+        signed("the-admin", for_gateway),
+        SYSTEM_ERROR,
+        "No accessKey",
+    );
     for (server, request) in [
         (lab.broker(0), send()),
         (lab.broker(0), Command::request(GET_BROKER_CONFIG)),
@@ -215,4 +224,51 @@ async fn the_certificate_of_the_gateway_does_not_stand_in_for_that_of_a_client()
         .await
         .unwrap();
     assert_eq!(answer.code, TOPIC_NOT_EXIST, "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_without_access_control_stay_closed_beside_a_broker_that_has_it() {
+    let mut local = minimq_testkit::LocalCluster::start(1);
+    let name_server = local.name_servers().remove(0);
+    let file = local.folder().join("plain_acl.yml");
+    std::fs::write(&file, "globalWhiteRemoteAddresses: [127.0.0.1]\n").unwrap();
+    let keys = local
+        .broker_keys("a", "127.0.0.1")
+        .set("aclEnable", true)
+        .set("aclFile", file.display());
+    let broker = local.start_broker("a", keys).await.addr().to_string();
+    let _filter_server = Program::start(
+        Keys::filter_server(&broker)
+            .set("filterServerIP", "127.0.0.1")
+            .command(env!("CARGO_BIN_EXE_mqfiltersrv")),
+    );
+    let proxy = Program::start(
+        Keys::proxy()
+            .set("namesrvAddr", &name_server)
+            .command(MQPROXY),
+    );
+
+    let mut selecting = Peer::connect(&proxy.address);
+    selecting.expect(select(&name_server), SUCCESS, "");
+    for mut client in [Peer::connect(&proxy.address), selecting] {
+        client.expect(route(), TOPIC_NOT_EXIST, "");
+        for code in [
+            DELETE_TOPIC_IN_NAMESRV,
+            WIPE_WRITE_PERM_OF_BROKER,
+            UPDATE_NAMESRV_CONFIG,
+            PUT_KV_CONFIG,
+            READ_CATALOG,
+            CHANGE_CATALOG,
+            ELECT_MASTER,
+        ] {
+            client.expect(Command::request(code), NO_PERMISSION, "inner address");
+        }
+    }
+    let mut client = Peer::connect(&proxy.address);
+    WAIT.until("the filter server refuses", || {
+        client
+            .call(Command::request(GET_FILTER_STATS))
+            .remark()
+            .contains("no access control")
+    });
 }

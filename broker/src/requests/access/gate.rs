@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{Ask, Rights, asks_of, rights_in_fields};
+use minimq_common::acl::internal::{Ask, Rights, ViaGateway, asks_of, rights_in_fields};
 use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};

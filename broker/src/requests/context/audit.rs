@@ -1,6 +1,7 @@
 //! Says which requests are administrative changes, and what their lines in the audit log show of their bodies.
 
 use minimq_common::acl::internal::AuditedChange;
+use minimq_common::acl::internal::audit_change_via;
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclInfo, FilterAttachment, UserInfo};
 use minimq_protocol::code::request;
@@ -34,8 +35,8 @@ impl RequestContext<'_, '_> {
         let mut change =
             control.map(
                 |control| match of_client(control, self.session.source(), request) {
-                    Some((client, request)) => control.audit_change(&request, client),
-                    None => control.audit_change(request, self.session.source()),
+                    Some((client, request)) => audit_change_via(control, &request, client),
+                    None => audit_change_via(control, request, self.session.source()),
                 },
             );
         if let Some(change) = &mut change {

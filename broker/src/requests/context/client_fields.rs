@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::Right;
+use minimq_common::acl::internal::{Right, ViaGateway};
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::header::FOR_ACCOUNT;
-use minimq_protocol::internal::gateway::{CLIENT_ADDRESS_FIELD, Source};
+use minimq_protocol::internal::gateway::{CLIENT_ADDRESS_FIELD, CLIENT_GATEWAY_FIELD, Source};
 use minimq_protocol::refusal::FORWARDED;
 
 /// The client's field, and the one that carries its value to the master.
@@ -27,14 +27,18 @@ pub(super) struct Signing {
     pub(super) master_knows_fields: bool,
 }
 
-pub(super) fn for_master(request: &Command, client: IpAddr, signing: Signing) -> Command {
+pub(super) fn for_master(request: &Command, source: Source, signing: Signing) -> Command {
     // A signature covers the values of all fields, so an empty one leaves the client's valid.
     let mut passed = request.clone().with_ext(FORWARDED, "");
     passed.ext.remove(CLIENT_ADDRESS_FIELD);
+    passed.ext.remove(CLIENT_GATEWAY_FIELD);
     if !signing.has_account && !signing.master_knows_fields {
         return passed;
     }
-    passed.ext.push(CLIENT_ADDRESS_FIELD, &client.to_string());
+    passed
+        .ext
+        .push(CLIENT_ADDRESS_FIELD, &source.client().to_string());
+    source.name_gateway_in(&mut passed);
     for (own, carrier) in CARRIED {
         passed.ext.remove(carrier);
         if let Some(value) = request.ext.get(own) {
@@ -58,8 +62,10 @@ pub(crate) fn of_client(
     passed: &Command,
 ) -> Option<(Source, Command)> {
     let client: IpAddr = passed.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
+    let source = Source::of_forwarded(passed, client);
     let mut request = passed.clone();
     request.ext.remove(CLIENT_ADDRESS_FIELD);
+    request.ext.remove(CLIENT_GATEWAY_FIELD);
     for (own, carrier) in CARRIED {
         request.ext.remove(own);
         request.ext.remove(carrier);
@@ -68,9 +74,17 @@ pub(crate) fn of_client(
         }
     }
     // The audit log must not show a refusal if the second check lets the request pass.
-    if control.allows(&control.sender_of(passed, peer), Right::ADMIN) {
-        return Some((client.into(), request));
+    if control.allows(&control.sender_via(passed, peer), Right::ADMIN) {
+        return Some((source, request));
     }
     // A slave without an account has left the client's signature in place. Its word about the address does not count.
+    // Its word about a gateway does, because that only takes the white lists away.
+    let gateway_client = peer
+        .gateway_client
+        .or(source.gateway_client.map(|_| peer.peer));
+    let peer = Source {
+        gateway_client,
+        ..peer
+    };
     (request.ext.get(ACCESS_KEY) == passed.ext.get(ACCESS_KEY)).then_some((peer, request))
 }

@@ -7,6 +7,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::request_traits::Trait;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
+use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, Connection};
 
 use super::client_fields::{Signing, for_master};
@@ -180,8 +181,8 @@ async fn call_all(
     is_last: bool,
     answers: &mut Answers<'_>,
 ) -> Vec<Command> {
-    let peer = answers.connection().peer().ip().to_canonical();
-    let call = |request| master.start_call(for_master(request, peer, signing), ANSWER);
+    let source = source_of(answers.connection());
+    let call = |request| master.start_call(for_master(request, source, signing), ANSWER);
     let calls: Vec<_> = requests.iter().map(call).collect();
     let mut left = Vec::new();
     for (request, call) in requests.into_iter().zip(calls) {

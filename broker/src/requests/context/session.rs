@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minimq_protocol::Command;
 use minimq_protocol::internal::gateway::Source;
 use minimq_remoting::Connection;
+use minimq_remoting::internal::source_of;
 use minimq_store::Store;
 use tokio_util::sync::DropGuard;
 
@@ -56,7 +57,7 @@ impl Session {
 
     /// Where the requests come from, for access control.
     pub(crate) fn source(&self) -> Source {
-        self.connection.source()
+        source_of(&self.connection)
     }
 }
 

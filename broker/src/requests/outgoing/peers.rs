@@ -25,7 +25,7 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::StandingReport;
 use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
-use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
+use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, ADMITS_ANYBODY_FIELD};
 use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Verdict};
 use minimq_protocol::internal::{
     ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
@@ -171,6 +171,9 @@ impl Peers for RemotePeers {
             .with_body(topics);
         if let Some(address) = extras.master_address {
             request.ext.push(MASTER_ADDRESS_FIELD, address);
+        }
+        if extras.admits_anybody {
+            request.ext.push(ADMITS_ANYBODY_FIELD, "true");
         }
         if let Some(address) = extras.access_address {
             request.ext.push(ACCESS_ADDRESS, address);

@@ -61,7 +61,11 @@ pub(crate) fn change_for_slave(
     envelope: &Command,
 ) -> Result<PendingResponse, Refusal> {
     let header: ForwardUserChangeRequest<'_> = envelope.header()?;
-    let address = header.client_addr.parse::<IpAddr>().ok().map(Source::from);
+    let address = header
+        .client_addr
+        .parse::<IpAddr>()
+        .ok()
+        .map(|client| Source::of_forwarded(envelope, client));
     let request = frame::parse(envelope.body.clone()).ok();
     let Some((address, request)) = address.zip(request.as_ref()) else {
         return Err(Refusal::error(
@@ -250,14 +254,15 @@ impl ClientChange<'_> {
             .places()
             .ok_or_else(|| no_master("this slave knows none"))?;
         let field = |name| self.request.ext.get(name);
-        let address = self.address.peer.to_string();
+        let address = self.address.client().to_string();
         let mut header = ForwardUserChangeRequest::default();
         header.client_addr = &address;
         header.client = field(ACCESS_KEY);
         header.change = request::name(self.request.code);
         header.target = field("username").or_else(|| field("subject"));
-        let envelope = Command::request_with(request::FORWARD_USER_CHANGE, &header)
+        let mut envelope = Command::request_with(request::FORWARD_USER_CHANGE, &header)
             .with_body(self.request.to_frame());
+        self.address.name_gateway_in(&mut envelope);
         let answer = self
             .broker
             .client
