@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs Apache's 5.x SDKs for Java, Python and Node.js against our proxy: sdks.sh [PATTERN], or sdks.sh lint; see README.md.
+# `sdks.sh build` only provides the SDKs and their drivers.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 sdk=$PWD/tests/interop/sdk
@@ -32,5 +33,6 @@ fi
 (cd "$sdk/java" && { mvn -q -B -o compile >/dev/null 2>&1 || mvn -q -B compile; })
 stock=-Drocketmq.version=5.5.0
 (cd "$sdk/../java" && { mvn -q -B -o "$stock" compile >/dev/null 2>&1 || mvn -q -B "$stock" compile; })
+[ "${1:-}" != build ] || exit 0
 
 BIN=$(realpath "${BIN:-target/debug}") INSTALLED=$installed exec "$installed/python/bin/python" "$sdk/main.py" "$@"

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"reflect"
 	"regexp"
 	"sort"
@@ -54,6 +55,8 @@ func main() {
 			os.Exit(2)
 		}
 	}
+	c.credentials.AccessKey, c.credentials.SecretKey, _ = strings.Cut(c.options["account"], ":")
+	_, c.tls = c.options["ca"] // This client verifies no certificate.
 	for _, suite := range chosen {
 		suite(c)
 	}
@@ -64,7 +67,8 @@ func main() {
 }
 
 func (c *checks) check(name string, body func()) {
-	if only, set := c.options["only"]; set && !regexp.MustCompile("^(?:"+only+")$").MatchString(name) {
+	matches := func(pattern string) bool { return regexp.MustCompile("^(?:" + pattern + ")$").MatchString(name) }
+	if only, set := c.options["only"]; set && !matches(only) || matches(c.options["skip"]) {
 		return
 	}
 	start := time.Now()
@@ -197,17 +201,31 @@ func (c *checks) topic(base string, queues int) string { return c.createTopic(c.
 func (c *checks) createTopic(topic string, queues int) string {
 	a := value(admin.NewAdmin(admin.WithResolver(c.resolver()), admin.WithTls(c.tls), admin.WithCredentials(c.credentials)))
 	defer a.Close()
-	if c.broker == "" { // the client tells no broker's address, but an offset id holds it
-		id := value(c.newProducer().SendSync(background, message(c.name("GoProbe"), "", "probe"))).OffsetMsgID
-		parsed := value(primitive.UnmarshalMsgID([]byte(id)))
-		c.broker = fmt.Sprintf("%s:%d", parsed.Addr, parsed.Port)
+	if c.options["account"] != "" { // The client's admin does not sign its requests to brokers.
+		c.mqadmin("topic", "create", topic, "--queues", strconv.Itoa(queues))
+	} else {
+		must(a.CreateTopic(background, admin.WithTopicCreate(topic), admin.WithBrokerAddrCreate(c.brokerAddress()), admin.WithReadQueueNums(queues), admin.WithWriteQueueNums(queues)))
 	}
-	must(a.CreateTopic(background, admin.WithTopicCreate(topic), admin.WithBrokerAddrCreate(c.broker), admin.WithReadQueueNums(queues), admin.WithWriteQueueNums(queues)))
 	await("route of "+topic, 30, func() bool {
 		found, err := a.FetchPublishMessageQueues(background, topic)
 		return err == nil && len(found) == queues
 	})
 	return topic
+}
+
+func (c *checks) brokerAddress() string {
+	if c.broker == "" { // the client tells no broker's address, but an offset id holds it
+		id := value(c.newProducer().SendSync(background, message(c.name("GoProbe"), "", "probe"))).OffsetMsgID
+		parsed := value(primitive.UnmarshalMsgID([]byte(id)))
+		c.broker = fmt.Sprintf("%s:%d", parsed.Addr, parsed.Port)
+	}
+	return c.broker
+}
+
+// mqadmin runs our tool, which the option `mqadmin` names.
+func (c *checks) mqadmin(words ...string) {
+	said, err := exec.Command(c.options["mqadmin"], append(words, "-n", c.namesrv)...).CombinedOutput()
+	that(err == nil, "%s", said)
 }
 
 // inbox keeps what a consumer gets.

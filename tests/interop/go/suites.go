@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -456,13 +455,8 @@ func sql(c *checks) {
 func deployed(c *checks) {
 	c.check("filter-deployed", func() {
 		topic, group := c.topic("GoDeployed", 4), c.name("GGoDeployed")
-		for _, words := range [][]string{
-			{"filterDeploy", "affordable", c.options["limit"]},
-			{"filterAttach", "affordable", "-g", group, "-t", topic, "--param", "limit=29"},
-		} {
-			said, err := exec.Command(c.options["mqadmin"], append(words, "-n", c.namesrv)...).CombinedOutput()
-			that(err == nil, "%s", said)
-		}
+		c.mqadmin("filterDeploy", "affordable", c.options["limit"])
+		c.mqadmin("filterAttach", "affordable", "-g", group, "-t", topic, "--param", "limit=29")
 		box, p := c.push(group, topic, "*"), c.newProducer()
 		for i := 99; i >= 0; i-- {
 			m := message(topic, "", fmt.Sprint("m", i))

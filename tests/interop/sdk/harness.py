@@ -3,7 +3,7 @@
 A driver is a small program on one SDK. It reads requests, one JSON object a line, and runs them side by side. Each has a number `request`,
 a `call`, and the name of a `client`. The response is a line with that number and `result` or `error`.
 
-    producer, simple, push   start a client: endpoint, topic; group, tags or sql; key and secret; namespace
+    producer, simple, push   start a client: endpoint, topic; group, tags or sql; key and secret; namespace; tls, which Java always has
     send                     topic, body; tag, keys, properties, message_group, priority, due (ms), transaction. Returns `id` and `handle`
     commit, rollback, recall the handle of a send
     receive                  seconds of invisibility. Returns messages, each with a `handle` for `ack` and for `change` (seconds)

@@ -92,4 +92,5 @@ def main() -> int:
     return 0 if passed else 1
 
 
-os._exit(main())  # After an interrupt, cases are still waiting for servers that are gone.
+if __name__ == "__main__":
+    os._exit(main())  # After an interrupt, cases are still waiting for servers that are gone.

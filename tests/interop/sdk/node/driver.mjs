@@ -9,7 +9,7 @@ import definitions from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definit
 /**
  * @typedef {Record<'call' | 'client' | 'endpoint' | 'topic' | 'group' | 'secret' | 'body' | 'handle', string>
  *   & Partial<Record<'key' | 'namespace' | 'tags' | 'sql' | 'tag' | 'message_group', string>>
- *   & { seconds: number, success: boolean, keys?: string[], properties?: Record<string, string>, due?: number, priority?: number, transaction?: boolean }} Request
+ *   & { seconds: number, success: boolean, keys?: string[], properties?: Record<string, string>, due?: number, priority?: number, transaction?: boolean, tls?: boolean }} Request
  */
 
 const { FilterType, TransactionResolution } = definitions;
@@ -50,7 +50,8 @@ const ask = (client, message) => new Promise(answer => {
 
 /** @param {Request} r */
 function create(r) {
-  const common = { endpoints: r.endpoint, namespace: r.namespace ?? '', sessionCredentials: r.key ? { accessKey: r.key, accessSecret: r.secret } : undefined };
+  const sessionCredentials = r.key ? { accessKey: r.key, accessSecret: r.secret } : undefined;
+  const common = { endpoints: r.endpoint, namespace: r.namespace ?? '', sessionCredentials, sslEnabled: r.tls };
   const filter = r.sql ? new FilterExpression(r.sql, FilterType.SQL) : r.tags ?? '*';
   const consumer = { ...common, consumerGroup: r.group, subscriptions: new Map([[r.topic, filter]]) };
   /** @param {MessageView} message */

@@ -75,12 +75,13 @@ def fields(message: rocketmq.Message, handle: str) -> Json:
 def start(r: Json) -> None:
     configuration = rocketmq.ClientConfiguration(r["endpoint"], rocketmq.Credentials(r.get("key"), r.get("secret")), r.get("namespace", ""))
     expression = rocketmq.FilterExpression(r["sql"], FilterType.SQL) if "sql" in r else rocketmq.FilterExpression(r.get("tags", "*"))
+    tls = r.get("tls", False)
     if r["call"] == "producer":
-        client = rocketmq.Producer(configuration, [r["topic"]], Callbacks(r["client"]))
+        client = rocketmq.Producer(configuration, [r["topic"]], Callbacks(r["client"]), tls_enable=tls)
     elif r["call"] == "simple":
-        client = rocketmq.SimpleConsumer(configuration, r["group"], {r["topic"]: expression})
+        client = rocketmq.SimpleConsumer(configuration, r["group"], {r["topic"]: expression}, tls_enable=tls)
     else:
-        client = rocketmq.PushConsumer(configuration, r["group"], Callbacks(r["client"]), {r["topic"]: expression})
+        client = rocketmq.PushConsumer(configuration, r["group"], Callbacks(r["client"]), {r["topic"]: expression}, tls_enable=tls)
     client.startup()
     objects[r["client"]] = client
 

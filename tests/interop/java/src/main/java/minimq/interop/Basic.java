@@ -41,7 +41,7 @@ final class Basic {
                 equal(SendStatus.SEND_OK, result.getSendStatus(), "status");
                 that(result.getMsgId().matches("[0-9A-F]{32}([0-9A-F]{24})?"), "unique key (longer where the host has IPv6 only): " + result.getMsgId());
                 String broker = MessageDecoder.decodeMessageId(result.getOffsetMsgId()).getAddress().toString();
-                that(broker.endsWith(c.brokerAddress()), "broker in the offset id: " + broker);
+                that(broker.endsWith(c.storeHost()), "broker in the offset id: " + broker);
                 offsets.add(result.getMessageQueue().getQueueId() + ":" + result.getQueueOffset());
             }
             equal("[0:0, 0:1, 1:0, 1:1, 2:0, 2:1, 3:0, 3:1]", offsets.toString(), "queue:offset of eight messages on four queues");
@@ -162,7 +162,7 @@ final class Basic {
                 List.of(got.getFlag(), got.getKeys(), got.getBuyerId(), got.getQueueId(), got.getReconsumeTimes(), got.getQueueOffset(), offsetId(got)), "fields");
             for (int i = 0; i < 200; i++) equal("v".repeat(i + 1), got.getUserProperty("p" + i), "property p" + i);
             that(Math.abs(got.getBornTimestamp() - before) < 60_000 && Math.abs(got.getStoreTimestamp() - before) < 60_000, "timestamps");
-            that(c.brokerAddress().endsWith(":" + ((java.net.InetSocketAddress) got.getStoreHost()).getPort()), "store host " + got.getStoreHost());
+            that(c.storeHost().endsWith(":" + ((java.net.InetSocketAddress) got.getStoreHost()).getPort()), "store host " + got.getStoreHost());
             that(((java.net.InetSocketAddress) got.getBornHost()).getAddress().isLoopbackAddress() || !c.brokerAddress().startsWith("127."), "born host");
             equal("0", got.getProperty("MIN_OFFSET"), "MIN_OFFSET");
             equal("1", got.getProperty("MAX_OFFSET"), "MAX_OFFSET");

@@ -5,6 +5,8 @@ import java.util.*;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
+import org.apache.rocketmq.acl.common.AclClientRPCHook;
+import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.client.ClientConfig;
 import org.apache.rocketmq.client.consumer.*;
 import org.apache.rocketmq.client.consumer.listener.*;
@@ -17,6 +19,7 @@ import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.*;
 import org.apache.rocketmq.remoting.RPCHook;
+import org.apache.rocketmq.remoting.exception.RemotingException;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
@@ -51,6 +54,15 @@ final class Checks {
     Checks(String namesrv, Map<String, String> options) {
         this.namesrv = namesrv;
         this.options = options;
+        String[] account = options.getOrDefault("account", "").split(":");
+        if (account.length == 2) hook = new AclClientRPCHook(new SessionCredentials(account[0], account[1]));
+        tls = options.containsKey("ca");
+        if (tls) {
+            System.setProperty("tls.enable", "true");
+            System.setProperty("tls.test.mode.enable", "false");
+            System.setProperty("tls.client.authServer", "true");
+            System.setProperty("tls.client.trustCertPath", options.get("ca"));
+        }
     }
 
     /** A check that 4.9.8 itself does not pass: left out with the option `reference=4.9.8`. */
@@ -64,10 +76,11 @@ final class Checks {
     }
 
     void check(String name, Body body) {
-        if (!name.matches(options.getOrDefault("only", ".*"))) return;
+        if (!name.matches(options.getOrDefault("only", ".*")) || name.matches(options.getOrDefault("skip", ""))) return;
         long start = System.nanoTime();
         String line;
         try {
+            if (options.containsKey("ca") && passed + failed == 0) warmUpTls();
             body.run();
             passed++;
             line = "ok " + name;
@@ -78,6 +91,18 @@ final class Checks {
         }
         while (!opened.isEmpty()) close(opened.pop());
         out.printf(Locale.ROOT, "%s (%.2f s)%n", line, (System.nanoTime() - start) / 1e9);
+    }
+
+    /** On a busy machine, a JVM's first handshake can exceed the client's fixed timeout of 3 s. */
+    private void warmUpTls() throws Exception {
+        await("a first answer over TLS", 90, () -> {
+            try {
+                return admin().examineBrokerClusterInfo() != null;
+            } catch (RemotingException e) {
+                return false;
+            }
+        });
+        closeShared();
     }
 
     /** Has `resource` closed at the end of the running check. */
@@ -245,6 +270,11 @@ final class Checks {
     String brokerAddress() throws Exception {
         var table = admin().examineBrokerClusterInfo().getBrokerAddrTable();
         return table.get(brokerName()).getBrokerAddrs().get(0L);
+    }
+
+    /** The address in message ids. Behind a gateway it differs from the one in routes. */
+    String storeHost() throws Exception {
+        return options.getOrDefault("store-host", brokerAddress());
     }
 
     String brokerName() throws Exception {

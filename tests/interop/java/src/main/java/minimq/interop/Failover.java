@@ -9,8 +9,6 @@ import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.util.*;
 import java.util.concurrent.ConcurrentHashMap;
-import org.apache.rocketmq.acl.common.AclClientRPCHook;
-import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.*;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
@@ -18,7 +16,6 @@ import org.apache.rocketmq.client.exception.*;
 import org.apache.rocketmq.client.producer.*;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.*;
-import org.apache.rocketmq.remoting.RPCHook;
 import org.apache.rocketmq.remoting.exception.RemotingException;
 
 /** Sends and consumes with the client's default timers while failover.sh kills masters. That script describes the options. */
@@ -35,11 +32,9 @@ final class Failover {
             String topic = c.options.get("topic");
             PrintStream journal = c.open(new PrintStream(new FileOutputStream(c.options.get("journal"), true), true), PrintStream::close);
             Set<String> acked = new HashSet<>(), consumed = ConcurrentHashMap.newKeySet();
-            String[] account = c.options.getOrDefault("account", "").split(":");
-            RPCHook signer = account.length == 2 ? new AclClientRPCHook(new SessionCredentials(account[0], account[1])) : null;
 
             DefaultMQPushConsumer consumer = c.open(
-                    new DefaultMQPushConsumer(c.name("GFailover"), signer, new AllocateMessageQueueAveragely()), DefaultMQPushConsumer::shutdown);
+                    new DefaultMQPushConsumer(c.name("GFailover"), c.hook, new AllocateMessageQueueAveragely()), DefaultMQPushConsumer::shutdown);
             consumer.setNamesrvAddr(c.namesrv);
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             consumer.subscribe(topic, "*");
@@ -52,7 +47,7 @@ final class Failover {
             });
             consumer.start();
 
-            DefaultMQProducer producer = c.open(new DefaultMQProducer(c.name("PFailover"), signer), DefaultMQProducer::shutdown);
+            DefaultMQProducer producer = c.open(new DefaultMQProducer(c.name("PFailover"), c.hook), DefaultMQProducer::shutdown);
             producer.setNamesrvAddr(c.namesrv);
             producer.start();
             for (int i = 0; new File(c.options.get("while")).exists(); i++) {
@@ -72,7 +67,7 @@ final class Failover {
         });
     }
 
-    /** With the option `ledger`, the caller checks for losses. `account=NAME:SECRET` signs the requests. */
+    /** With the option `ledger`, the caller checks for losses. */
     private void record(String what, String body) {
         if (c.options.containsKey("ledger")) System.out.println(what + " " + body);
     }

@@ -44,7 +44,7 @@ final class Pop {
     void run() {
         c.check("pop-retry-and-tags", () -> {
             String topic = c.topic("Pop", 4), group = c.name("GPop");
-            MQAdminStartup.main0(("setConsumeMode -c " + c.clusterName() + " -t " + topic + " -g " + group + " -m POP -n " + c.namesrv).split(" "), null);
+            MQAdminStartup.main0(("setConsumeMode -c " + c.clusterName() + " -t " + topic + " -g " + group + " -m POP -n " + c.namesrv).split(" "), c.hook);
             for (int i = 0; i < 100; i++) c.producer().send(message(topic, i % 2 == 0 ? "even" : "odd", "m" + i));
             List<String> seen = new CopyOnWriteArrayList<>(), wanted = new ArrayList<>(List.of("m0 1 true"));
             for (int i = 0; i < 100; i += 2) wanted.add("m" + i + " 0 true");
