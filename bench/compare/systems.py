@@ -82,9 +82,9 @@ def listens(port: int) -> bool:
 
 
 @contextmanager
-def our_broker(programs: Path, store: Path, port: int, *keys: str) -> Iterator[int]:
+def our_broker(programs: Path, store: Path, port: int, *keys: str, has_proxy: bool = False) -> Iterator[int]:
     usual = ["bindAddress=127.0.0.1", "brokerIP1=127.0.0.1", f"listenPort={port}", f"storePathRootDir={store}", *ANY_DISK_USE]
-    with server(port, programs / "mqbroker", *settings(*usual, *keys)) as pid:
+    with server(port, programs / "mqbroker", *settings(*usual, *keys), *(["--enable-proxy"] if has_proxy else [])) as pid:
         yield pid
 
 

@@ -1,6 +1,7 @@
 """Measures the longest pause that applications see when a member of a set of three is lost. `run` starts it."""
 
 import argparse
+import contextlib
 import itertools
 import re
 import signal
@@ -11,12 +12,16 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
+from balanced import BalancedNodes, Gateway
 from clusters import MiniMq, Nats
 from machines import CLIENTS, MACHINES, Machines, wait_until
+from nodes import SERVER
 
+Cluster = MiniMq | BalancedNodes | Nats
 EVENTS = ("sigterm", "slave-crash", "master-crash", "vanish")
 SUPERVISOR_SECONDS = 1
 AWAY_SECONDS = 20
+WARMUP_SECONDS = 3
 
 
 @dataclass
@@ -38,26 +43,37 @@ def pauses(journal: Path, since: float) -> Pauses:
     return Pauses(longest("sending"), longest("consuming"), len(times(journal, "failed", since)))
 
 
-def wait_for_clients(cluster: MiniMq | Nats) -> None:
+def wait_for_clients(cluster: Cluster) -> None:
     now = time.time()
     journals = [cluster.machines.output(CLIENTS, client) for client in cluster.clients]
     wait_until("all clients work", lambda: all(times(journal, what, now) for journal in journals for what in ("sending", "consuming")))
 
 
-def one_round(cluster: MiniMq | Nats, event: str) -> dict[str, Pauses]:
-    machines = cluster.machines
-    if event == "vanish" and isinstance(cluster, MiniMq):
+def one_round(cluster: Cluster, event: str) -> dict[str, Pauses]:
+    if event == "vanish" and not isinstance(cluster, Nats):
         cluster.move_master_to_leader()
-    wait_for_clients(cluster)
     victim = cluster.master() % len(MACHINES) + 1 if event == "slave-crash" else cluster.master()
+    with contextlib.ExitStack() as stack:
+        if isinstance(cluster, BalancedNodes):
+            # Only new clients can be steered to a gateway.
+            with cluster.steering_clients(victim):
+                stack.enter_context(cluster.running_clients())
+                wait_for_clients(cluster)
+                time.sleep(WARMUP_SECONDS)
+        wait_for_clients(cluster)
+        return measure(cluster, event, victim)
+
+
+def measure(cluster: Cluster, event: str, victim: int) -> dict[str, Pauses]:
+    machines = cluster.machines
     begun = time.time()
     if event == "vanish":
         with machines.away(victim):
             time.sleep(AWAY_SECONDS)
     else:
-        machines.stop(victim, "broker", signal.SIGTERM if event == "sigterm" else signal.SIGKILL)
+        machines.stop(victim, SERVER, signal.SIGTERM if event == "sigterm" else signal.SIGKILL)
         time.sleep(SUPERVISOR_SECONDS)
-        machines.start(victim, "broker")
+        machines.start(victim, SERVER)
     time.sleep(max(2, begun + cluster.settling_seconds - time.time()))
     wait_until("a whole set", cluster.is_whole)
     wait_for_clients(cluster)
@@ -68,11 +84,22 @@ def spread(seconds: list[float]) -> str:
     return f"{statistics.median(seconds):.1f} s, at most {max(seconds):.1f}"
 
 
+def start_cluster(machines: Machines, options: argparse.Namespace) -> Cluster:
+    if options.gateway:
+        return BalancedNodes(machines, options.programs.resolve(), options.gateway)
+    cluster = Nats(machines, options.nats) if options.nats else MiniMq(machines, options.programs.resolve())
+    cluster.start_clients()
+    wait_for_clients(cluster)
+    return cluster
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("event", choices=EVENTS)
     parser.add_argument("--programs", type=Path, default="target/release")
-    parser.add_argument("--nats", type=Path, help="measures this nats-server instead")
+    systems = parser.add_mutually_exclusive_group()
+    systems.add_argument("--gateway", type=Gateway, choices=Gateway, help="measures nodes behind one address, with all clients at that gateway")
+    systems.add_argument("--nats", type=Path, help="measures this nats-server instead")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--keep", type=Path, help="an empty folder, in which the logs stay")
     options = parser.parse_args()
@@ -80,11 +107,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         machines = Machines(options.keep or Path(folder))
         try:
-            cluster = (
-                Nats(machines, options.nats) if options.nats else MiniMq(machines, options.programs.resolve(), has_balancer=options.event == "vanish")
-            )
-            cluster.start_clients()
-            wait_for_clients(cluster)
+            cluster = start_cluster(machines, options)
             for _ in range(options.rounds):
                 for client, measured in one_round(cluster, options.event).items():
                     results[client].append(measured)

@@ -380,6 +380,9 @@ pub struct SendOptions {
     /// Signs the requests. The account must be allowed to create topics.
     #[arg(long, num_args = 2, value_names = ["ACCESS_KEY", "SECRET_KEY"])]
     pub account: Vec<String>,
+    /// Names this broker in each request, and creates no topics. RocketMQ's remoting proxy needs both.
+    #[arg(long)]
+    pub broker_name: Option<String>,
 }
 
 impl SendOptions {
@@ -395,6 +398,7 @@ impl SendOptions {
             random: false,
             tls: false,
             account: Vec::new(),
+            broker_name: None,
         }
     }
 }

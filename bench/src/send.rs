@@ -77,10 +77,16 @@ impl Senders {
                 1 => common.topic.clone(),
                 _ => format!("{}{number}", common.topic),
             };
-            prepare(common.addr, &signed(requests.create_topic(&topic)))
-                .with_context(|| format!("cannot create topic {topic}"))?;
+            if load.broker_name.is_none() {
+                prepare(common.addr, &signed(requests.create_topic(&topic)))
+                    .with_context(|| format!("cannot create topic {topic}"))?;
+            }
             for queue in 0..i32::from(common.queues) {
-                let command = requests.send_with(&topic, queue, load.batch, &timer)?;
+                let mut command = requests.send_with(&topic, queue, load.batch, &timer)?;
+                if let Some(name) = &load.broker_name {
+                    // The short form of `bname`.
+                    command = command.with_ext("n", name.as_str());
+                }
                 templates.push(Template::new(signed(command))?);
             }
         }

@@ -1,0 +1,19 @@
+<!-- The jars of RocketMQ's name server, broker and proxy, for gateway.py. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>minimq</groupId>
+  <artifactId>rocketmq-jars</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-proxy</artifactId>
+      <version>5.5.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-namesrv</artifactId>
+      <version>5.5.0</version>
+    </dependency>
+  </dependencies>
+</project>
