@@ -375,7 +375,7 @@ pub(crate) fn start_console(
             bind.ip()
         );
     }
-    Console::start_on(name_server, bind, tls, has_access_control)
+    minimq_mqadmin::internal::start_console_on(name_server, bind, tls, has_access_control)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

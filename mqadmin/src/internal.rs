@@ -1,4 +1,20 @@
 //! What `minimq` needs of the tool. No promise covers it.
 
+use std::net::SocketAddr;
+
+use crate::Console;
 pub use crate::commands::cluster_catalog::join_catalog;
 pub use crate::credentials::password_in_file;
+
+/// As [`Console::start_with`] or [`Console::start_with_login`], on any address.
+///
+/// # Errors
+/// The reason why it did not start, in one sentence.
+pub fn start_console_on(
+    name_servers: &str,
+    bind: SocketAddr,
+    tls: Vec<(String, String)>,
+    needs_login: bool,
+) -> Result<Console, String> {
+    Console::start_on(name_servers, bind, tls, needs_login)
+}

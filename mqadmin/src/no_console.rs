@@ -44,12 +44,7 @@ impl Console {
         Self::start_with(name_servers, port, tls)
     }
 
-    /// Returns an error: the feature is missing.
-    ///
-    /// # Errors
-    /// Always.
-    #[doc(hidden)]
-    pub fn start_on(
+    pub(crate) fn start_on(
         _name_servers: &str,
         _bind: std::net::SocketAddr,
         _tls: Vec<(String, String)>,

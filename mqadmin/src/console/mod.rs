@@ -196,12 +196,7 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
-    /// As [`start_with`](Self::start_with) or [`start_with_login`](Self::start_with_login), on any address.
-    ///
-    /// # Errors
-    /// The reason why it did not start, in one sentence.
-    #[doc(hidden)]
-    pub fn start_on(
+    pub(crate) fn start_on(
         name_servers: &str,
         bind: SocketAddr,
         tls: Vec<(String, String)>,
