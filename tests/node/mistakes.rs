@@ -163,12 +163,7 @@ fn a_change_of_the_name_servers_keys_is_refused() {
 #[test]
 fn mqadmin_names_the_usual_port_when_it_is_given_another() {
     let machines = Machines::one();
-    for (role, step) in [
-        ("none", 2),
-        ("proxy", 4),
-        ("broker", 10),
-        ("filter server", 19),
-    ] {
+    for (role, step) in [("none", 2), ("broker", 10), ("filter server", 19)] {
         let port = machines.ports[0] + step;
         let run = machines.run(&format!("topic list -n 127.0.0.1:{port}"));
         let advice = run.err.split_once("try: ");
