@@ -186,14 +186,12 @@ impl State {
 
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
-        let mut topology = Topology {
-            is_in_doubt: self.warms_up()
-                || self
-                    .consensus
-                    .as_ref()
-                    .is_some_and(|consensus| consensus.doubts_any_set()),
-            ..Topology::default()
-        };
+        let mut topology = Topology::default();
+        topology.is_in_doubt = self.warms_up()
+            || self
+                .consensus
+                .as_ref()
+                .is_some_and(|consensus| consensus.doubts_any_set());
         for (name, data) in sets {
             let members = self
                 .view
@@ -202,20 +200,16 @@ impl State {
                 .get(name.as_str())
                 .map(|set| set.members())
                 .unwrap_or_default();
-            let set = SetTopology {
-                advertised: self.access_addresses.read().get(&name).cloned(),
-                cluster: data.cluster,
-                filter_servers: members
-                    .filter_servers
-                    .iter()
-                    .map(|(broker, servers)| (broker.to_string(), servers.to_vec()))
-                    .collect(),
-                members: members
-                    .addrs
-                    .iter()
-                    .map(|(id, address)| (*id, address.to_string()))
-                    .collect(),
-            };
+            let mut set = SetTopology::default();
+            set.advertised = self.access_addresses.read().get(&name).cloned();
+            set.cluster = data.cluster;
+            for (broker, servers) in members.filter_servers.iter() {
+                set.filter_servers
+                    .insert(broker.to_string(), servers.to_vec());
+            }
+            for (id, address) in members.addrs.iter() {
+                set.members.insert(*id, address.to_string());
+            }
             topology.sets.insert(name, set);
         }
         topology

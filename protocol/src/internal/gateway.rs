@@ -94,6 +94,7 @@ impl fmt::Display for Source {
 body! {
     /// The servers of one broker set.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct SetTopology: Standard {
         /// The address at which stock clients reach its gateways.
         advertised: Option<String> = "advertised";
@@ -109,6 +110,7 @@ body! {
 body! {
     /// Answer to `GET_TOPOLOGY`.
     #[derive(Eq)]
+    #[non_exhaustive]
     pub struct Topology: Standard {
         /// Whether this name server is cut off, so that others may know newer masters.
         is_in_doubt: bool = "inDoubt";
