@@ -86,12 +86,13 @@ struct Peer {
     live: Mutex<Option<Connection>>,
     /// Locked by the caller that connects; the others wait for it.
     connecting: tokio::sync::Mutex<Failures>,
+    /// Apart from that lock, so that a caller who gives up waiting can read it.
+    last_failure: Mutex<Option<(Instant, Arc<str>)>>,
 }
 
 #[derive(Default)]
 struct Failures {
     in_a_row: u32,
-    last: Option<(Instant, Arc<str>)>,
     lookups: Lookups,
 }
 
@@ -220,7 +221,7 @@ impl Client {
         if let Some(connection) = peer.live() {
             return Ok(connection);
         }
-        if let Some((at, reason)) = &failures.last {
+        if let Some((at, reason)) = &*peer.last_failure.lock() {
             let config = &self.inner.config;
             let wait = config
                 .backoff_min
@@ -238,14 +239,16 @@ impl Client {
         match self.open(addr, &mut failures.lookups).await {
             Ok(connection) => {
                 *failures = Failures::default();
+                *peer.last_failure.lock() = None;
                 *peer.live.lock() = Some(connection.clone());
                 Ok(connection)
             }
             Err(reason) => {
+                let failure = (Instant::now(), reason.clone());
+                let previous = peer.last_failure.lock().replace(failure);
                 failures.in_a_row = failures
                     .in_a_row
-                    .saturating_add(u32::from(failures.last.is_some()));
-                failures.last = Some((Instant::now(), reason.clone()));
+                    .saturating_add(u32::from(previous.is_some()));
                 Err(CallError::Connect {
                     addr: peer.addr.clone(),
                     reason,
@@ -341,6 +344,7 @@ impl Inner {
                 addr: addr.clone(),
                 live: Mutex::default(),
                 connecting: Default::default(),
+                last_failure: Mutex::default(),
             })
         };
         self.peers.entry(addr.clone()).or_insert_with(peer).clone()
@@ -360,7 +364,7 @@ impl Inner {
     /// The last of several attempts to connect may be cut short, and then says less than the one before.
     fn recent_failure(&self, addr: &str) -> Option<CallError> {
         let peer = self.peer(addr);
-        let (at, reason) = peer.connecting.try_lock().ok()?.last.clone()?;
+        let (at, reason) = peer.last_failure.lock().clone()?;
         (at.elapsed() < self.config.backoff_max.saturating_mul(2)).then(|| CallError::Connect {
             addr: addr.into(),
             reason,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use minimq_protocol::{Command, SerializeType, code::response};
+use minimq_remoting::internal::{Attempt, Opened, Opener, set_opener};
 use minimq_remoting::{
     Answers, CallError, Client, ClientConfig, CloseReason, Connection, Limits, RequestSigner,
     SendError, ServerRequests,
@@ -321,6 +323,39 @@ async fn after_a_failed_connection_the_pauses_become_longer() {
     );
     assert!(second.to_string().contains("refused"), "{second}");
     assert!(first.never_sent() && second.never_sent());
+}
+
+#[tokio::test]
+async fn a_call_that_gives_up_while_another_connects_names_the_last_failure() {
+    struct FailsAndThenHangs(Mutex<Option<Arc<str>>>);
+    impl Opener for FailsAndThenHangs {
+        fn open<'a>(&'a self, _: &'a str, _: Attempt<'a>) -> BoxFuture<'a, Opened> {
+            match self.0.lock().take() {
+                Some(reason) => Box::pin(async { Err(reason) }),
+                None => Box::pin(std::future::pending()),
+            }
+        }
+        fn uses_local_addresses(&self) -> bool {
+            false
+        }
+    }
+    let config = ClientConfig {
+        backoff_min: Duration::ZERO,
+        backoff_max: TIMEOUT,
+        ..Default::default()
+    };
+    let client = Client::new(config).unwrap();
+    set_opener(
+        &client,
+        FailsAndThenHangs(Mutex::new(Some("the cause".into()))),
+    );
+    assert!(client.connect("broker").await.is_err());
+    let error = tokio::select! {
+        biased;
+        _ = client.connect("broker") => unreachable!(),
+        answer = client.call("broker", echo("x"), Duration::ZERO) => answer.unwrap_err(),
+    };
+    assert!(error.to_string().contains("the cause"), "{error}");
 }
 
 #[tokio::test]
