@@ -204,7 +204,7 @@ async fn a_group_that_has_pulled_receives_its_retries_from_both_brokers_and_afte
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deployed_filter_judges_new_messages_and_those_that_come_again() {
+async fn a_deployed_filter_judges_new_messages_but_not_those_that_come_again() {
     let (cluster, client) = with_bodies(&["1", "22", "1", "22"]).await;
     let _server = cluster.filter_server().await;
     let receiver = receiver(&client).start().await.unwrap();
@@ -225,13 +225,13 @@ async fn a_deployed_filter_judges_new_messages_and_those_that_come_again() {
         message.retry_after(Duration::ZERO).await.unwrap();
     }
     let mut got = Vec::new();
-    for _ in 0..2 {
+    for _ in 0..3 {
         let message = stream.next().await.unwrap().unwrap();
         message.ack().await.unwrap();
         got.push(text(&message));
     }
     got.sort();
-    assert_eq!(got, ["220", "221"]);
+    assert_eq!(got, ["11", "220", "221"]);
     assert!(
         receiver
             .receive(9, Duration::from_millis(100))
