@@ -56,13 +56,13 @@ final class Checks {
         this.options = options;
         String[] account = options.getOrDefault("account", "").split(":");
         if (account.length == 2) hook = new AclClientRPCHook(new SessionCredentials(account[0], account[1]));
-        tls = options.containsKey("ca");
-        if (tls) {
+        if (options.containsKey("ca")) {
             System.setProperty("tls.enable", "true");
             System.setProperty("tls.test.mode.enable", "false");
             System.setProperty("tls.client.authServer", "true");
             System.setProperty("tls.client.trustCertPath", options.get("ca"));
         }
+        tls = Boolean.getBoolean("tls.enable");
     }
 
     /** A check that 4.9.8 itself does not pass: left out with the option `reference=4.9.8`. */
@@ -80,7 +80,7 @@ final class Checks {
         long start = System.nanoTime();
         String line;
         try {
-            if (options.containsKey("ca") && passed + failed == 0) warmUpTls();
+            if (Boolean.getBoolean("tls.enable") && passed + failed == 0) warmUpTls();
             body.run();
             passed++;
             line = "ok " + name;
