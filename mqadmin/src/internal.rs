@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::Console;
 pub use crate::commands::cluster_catalog::join_catalog;
+use crate::console::Console;
 pub use crate::credentials::password_in_file;
 
 /// As [`Console::start_with`] or [`Console::start_with_login`], on any address.
