@@ -269,7 +269,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
             stopping, start_again, tasks, log, metadata, waiting, transactions, sends, quotas,
             locking, positions, retention, archiver, archive_reads, retries, filters, pulls,
             receives, replication, registrar, catalog],
-        starts_empty [notices, has_worked, scrub],
+        starts_empty [notices, has_worked, scrub, lag_history],
         identity: Identity::clone(&identity),
         registered_filters: tables.filters.clone(),
         copies_waiting: CopiesWaiting,

@@ -29,6 +29,7 @@ mod ha;
 mod health;
 #[doc(hidden)]
 pub mod internal;
+mod lag;
 mod listeners;
 mod local_brokers;
 mod log;

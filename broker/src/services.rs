@@ -22,7 +22,7 @@ use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingReque
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::Filters;
-use crate::consume::positions::Positions;
+use crate::consume::positions::{LagHistory, Positions};
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::Receives;
 use crate::consume::retries::Retries;
@@ -64,6 +64,7 @@ pub struct Broker {
     pub(crate) has_worked: AtomicBool,
     /// How far the store is checked, and what was found.
     pub(crate) scrub: Scrub,
+    pub(crate) lag_history: LagHistory,
     /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.

@@ -11,6 +11,7 @@ use tokio::time::MissedTickBehavior;
 use crate::archiver::Hold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{in_thread, runs_after};
+use crate::lag;
 use crate::requests::access::watch_access;
 use crate::requests::outgoing::{AttachmentCheck, adopt_readers, keep_precompiling, send_notices};
 use crate::requests::withdrawal::enforce_withdrawals;
@@ -35,6 +36,7 @@ impl Broker {
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(count_losses(self.clone())),
+            Box::pin(sample_lags(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
             Box::pin(export_tables(self.clone())),
             Box::pin(self.replication.clone().tell_replaced_master()),
@@ -152,6 +154,14 @@ async fn count_losses(broker: Arc<Broker>) {
         let positions = broker.positions.clone();
         // It fails only if the runtime ends.
         let _ = in_thread(move || positions.count_all_deleted()).await;
+    }
+}
+
+async fn sample_lags(broker: Arc<Broker>) {
+    while runs_after(&broker.stopping, SCAN).await {
+        let broker = broker.clone();
+        // It fails only if the runtime ends.
+        let _ = in_thread(move || lag::sample_all(&broker)).await;
     }
 }
 

@@ -35,6 +35,7 @@ const ORDER: &[&str] = &[
     "catalog",
     "services",
     "health",
+    "lag",
     "requests/context",
     "requests/outgoing",
     "requests/access",

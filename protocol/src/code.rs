@@ -161,6 +161,7 @@ codes! {
         HANDLE_DEAD_LETTERS = 31006, [Changes, Audited], "B, our own: sends dead letters again, or discards them.";
         MOVE_QUEUE_OFFSET = 31007, [Changes, Admin, Audited], "B, our own: moves a group in one queue.";
         GET_RECEIVED_QUEUES = 31008, [], "B, our own: what waits and is in flight for a group that receives.";
+        LOCATE_MESSAGES = 31009, [], "B, our own: the messages with a key in all topics, and their states in groups.";
         GET_FILTER_STATS = 31010, [ToFilterServer], "F, our own: figures of every filter.";
         LOAD_FILTER = 31011, [ServersOnly], "F, our own: its broker gives it a deployed filter.";
         JUDGE_MESSAGES = 31012, [ServersOnly], "F, our own: its broker asks which messages a deployed filter keeps.";
@@ -205,6 +206,8 @@ codes! {
         JOIN_CATALOG = 31112, [Admin, Audited], "B, our own: its set follows the catalog from now on.";
         COUNT_REMAINS = 31125, [], "B, our own: what would be lost without its set, or without some of its queues.";
         GET_BROKER_FINGERPRINT = 31130, [], "B, our own: what tells it from other brokers with its name and address. Needs no account.";
+        GET_GROUP_LAGS = 31140, [], "B, our own: the lag of groups as a count and a time, with their rates.";
+        GET_TOPIC_USAGE = 31141, [], "B, our own: the messages, estimated bytes and rates of topics.";
         POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll], "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, [Traffic, ForSdks, Forwarded], "B: sets when a received message comes again.";

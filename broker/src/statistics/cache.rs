@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_protocol::name;
 
-use super::{Item, Kind, MessageType, Puts, Sizes, Stats};
+use super::{Item, Kind, MessageType, PullProgress, Puts, Sizes, Stats};
 
 /// Maximum number of names that a connection remembers. If there are more, it forgets all of them.
 const MAX_NAMES: usize = 4000;
@@ -145,13 +144,13 @@ pub struct GetItems {
     nums: Arc<Item>,
     size: Arc<Item>,
     latency: Arc<Item>,
-    pulled: Arc<AtomicI64>,
+    pub(crate) pulled: Arc<PullProgress>,
 }
 
 impl GetItems {
     /// Records where the next pull starts.
     pub fn pulled_to(&self, offset: i64) {
-        self.pulled.store(offset, Ordering::Relaxed);
+        self.pulled.set_next(offset);
     }
 
     /// Records how long a read took.
@@ -168,7 +167,13 @@ impl Stats {
     /// Where a group's next pull from a queue starts; `None` if it has not pulled since the broker was started.
     pub fn pulled_to(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let pulled = self.pulled.get(&queue_key(group, topic, queue_id))?;
-        Some(pulled.load(Ordering::Relaxed))
+        Some(pulled.next())
+    }
+
+    /// The first offset from `offset` on whose message the group's pulls are not known to have dropped.
+    pub(crate) fn skip_dropped(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> i64 {
+        let pulled = self.pulled.get(&queue_key(group, topic, queue_id));
+        pulled.map_or(offset, |pulled| pulled.skip_dropped(offset))
     }
 
     /// Messages were given to consumers.

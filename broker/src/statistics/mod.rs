@@ -6,6 +6,7 @@
 
 mod cache;
 mod item;
+mod pull_progress;
 mod puts;
 mod sampling;
 mod stages;
@@ -14,7 +15,7 @@ mod table;
 mod transactions;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use minimq_protocol::body::BrokerStatsData;
 use minimq_protocol::delay_level::DelayLevels;
@@ -23,6 +24,7 @@ use minimq_store::{AppendMessage, AppendOutcome};
 
 pub use cache::{GetCache, GetItems, PutCache, Stored, StoredMessages};
 pub use item::{Item, Period};
+use pull_progress::PullProgress;
 pub use puts::{MessageType, Puts, SIZE_ENDS, Sizes};
 pub use stages::{ReadTimer, SendStages};
 pub use store_figures::{Rate, StoreFigures, Totals};
@@ -104,7 +106,7 @@ pub struct Stats {
     /// Messages stored, by topic.
     pub puts: Table<Puts>,
     /// How far consumers have pulled, by `queueId@topic@group`.
-    pulled: Table<AtomicI64>,
+    pulled: Table<PullProgress>,
     /// Ends of transactions, by topic.
     pub transactions: Table<Transactions>,
     /// Rates and times of the store.
@@ -176,6 +178,21 @@ impl Stats {
         let key = format!("{topic}@{group}");
         let item = self.table(Kind::GroupGetNums).get(&key);
         item.map_or(0.0, |item| item.figures(Period::Minute).tps)
+    }
+
+    /// Messages that a topic has received per second, during the last minute.
+    pub(crate) fn topic_tps(&self, topic: &str) -> f64 {
+        let item = self.table(Kind::TopicPutNums).get(topic);
+        item.map_or(0.0, |item| item.figures(Period::Minute).tps)
+    }
+
+    /// Bytes that all topics have received per second, during the last minute.
+    pub(crate) fn put_bytes_per_second(&self) -> f64 {
+        let items = self.table(Kind::TopicPutSize).values();
+        items
+            .iter()
+            .map(|item| item.figures(Period::Minute).tps)
+            .sum()
     }
 
     /// Counts a message that a consumer sent back.

@@ -1,6 +1,7 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
 pub use crate::consume_queue::cursor::QueueCursor;
+pub use crate::consume_queue::usage::QueueUsage;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
@@ -170,9 +171,24 @@ pub fn offsets_with_key(
     store: &Store,
     topic: &str,
     key: &str,
+    store_times: std::ops::RangeInclusive<i64>,
     max: usize,
 ) -> Result<Vec<i64>, StoreError> {
-    store.reader().offsets_with_key(topic, key, max)
+    store
+        .reader()
+        .offsets_with_key(topic, key, store_times, max)
+}
+
+/// The store time of the record at a log offset, if one can be read there. Reads only its header.
+#[must_use]
+pub fn store_time_at(store: &Store, at: i64) -> Option<i64> {
+    store.reader().time_at(at).ok()?
+}
+
+/// By how many bytes the log can grow until messages are refused, or deleted before their time.
+#[must_use]
+pub fn room_below_watermark(store: &Store) -> Option<u64> {
+    store.cleaner().room_below_watermark()
 }
 
 /// Says so if a disk was near one of its limits at the last check.

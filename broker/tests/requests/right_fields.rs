@@ -257,6 +257,8 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(GET_MIXED_SUBSCRIPTIONS), 0),
         (Command::request(GET_HELD_PULLS), 0),
         (Command::request(GET_QUEUE_LOCKS), 0),
+        (Command::request(GET_GROUP_LAGS).with_body("{}"), 0),
+        (Command::request(GET_TOPIC_USAGE).with_body("{}"), 0),
         (
             with(DEPLOY_FILTER, &[("name", "f"), ("version", "1")]).with_body("m"),
             0,
@@ -377,6 +379,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (with(DELETE_SUBSCRIPTIONGROUP, &[("groupName", "G2")]), 0),
         (of_topic(PREVIEW_EXPIRY), 0),
         (of_topic(GET_ARCHIVE_STATUS), 0),
+        (Command::request(LOCATE_MESSAGES).with_body("{}"), 0),
         (Command::request(COUNT_REMAINS).with_body("{}"), 0),
         // This broker has no archive.
         (of_topic(VERIFY_ARCHIVE), 1),

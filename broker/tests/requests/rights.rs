@@ -181,6 +181,12 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
         .chain(others.map(|(request, _)| request))
     {
         let code = request.code;
+        // A client of another cluster has no account here, and must learn that it has reached the wrong broker.
+        if code == GET_BROKER_FINGERPRINT {
+            let answer = stranger.ok(request).await;
+            assert_eq!((answer.ext.iter().count(), answer.body.len()), (1, 0));
+            continue;
+        }
         let asks = asks_of(code).unwrap_or_else(|| panic!("add {code} to common/src/acl/needs.rs"));
         let only_lists = asks
             .iter()
@@ -379,6 +385,13 @@ async fn figures_of_a_topic_are_shown_only_to_its_users() {
         let request = || with(code, &[("consumerGroup", "G"), ("isOrder", "false")]);
         assert!(has_word(&bob.ok(request()).await, word), "{code}");
         assert!(!has_word(&ann.ok(request()).await, word), "{code}");
+    }
+    for code in [GET_GROUP_LAGS, GET_TOPIC_USAGE] {
+        for query in ["{}".to_owned(), format!(r#"{{"topic":"{BOBS}"}}"#)] {
+            let request = || with(code, &[]).with_body(query.clone().into_bytes());
+            assert!(has_word(&bob.ok(request()).await, BOBS), "{code}");
+            assert!(!has_word(&ann.ok(request()).await, BOBS), "{code}");
+        }
     }
     for request in [
         with(

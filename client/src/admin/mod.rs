@@ -15,6 +15,7 @@ mod dry_run;
 mod filters;
 mod groups;
 mod kv;
+pub(crate) mod locate;
 mod messages;
 mod new_topic;
 mod offsets;
@@ -30,6 +31,7 @@ pub(crate) mod store_hosts;
 mod timers;
 mod topics;
 mod traces;
+mod usage;
 mod users;
 mod verdicts;
 

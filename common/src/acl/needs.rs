@@ -167,6 +167,11 @@ pub const TABLE: &[Row] = {
             asks: &[Topic("topic", Read), Message(Read)],
         },
         Row {
+            what: "messages by key in all topics, with their states in groups",
+            codes: &[LOCATE_MESSAGES],
+            asks: &[Topic("topic", Read), Message(Read), Entries(See)],
+        },
+        Row {
             what: "a message by id",
             codes: &[VIEW_MESSAGE_BY_ID],
             asks: &[Message(Read)],
@@ -259,6 +264,8 @@ pub const TABLE: &[Row] = {
                 GET_QUEUE_LOCKS,
                 GET_FILTER_STATS,
                 GET_FILTER_MODULE,
+                GET_GROUP_LAGS,
+                GET_TOPIC_USAGE,
             ],
             asks: &[Entries(See)],
         },

@@ -7,11 +7,14 @@ pub mod epoch;
 pub mod fingerprint;
 pub mod gateway;
 pub mod health;
+pub mod lag;
 pub mod limits;
+pub mod locate;
 pub mod remains;
 pub mod request_traits;
 pub mod sickness;
 pub mod sql;
+pub mod usage;
 pub mod verdicts;
 
 /// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.

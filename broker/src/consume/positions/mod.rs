@@ -4,6 +4,7 @@ mod by_time;
 mod commit;
 mod dropped_topics;
 mod fewer_queues;
+mod lag_history;
 mod losses;
 mod new_queues;
 mod new_sets;
@@ -23,9 +24,11 @@ use crate::log::Log;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
+pub(crate) use lag_history::{LagHistory, LagSample};
 pub(crate) use losses::{GroupQueue, Losses};
 pub(crate) use new_queues::NewQueues;
 pub(crate) use new_sets::{KnownReaders, NewSets};
+pub(crate) use position::Backlog;
 pub(crate) use rewind::Rewinds;
 
 /// The positions of groups in queues.

@@ -11,7 +11,41 @@ use super::Positions;
 /// 4.9.8's `consumeTimestamp`.
 const LOOK_BACK_MS: i64 = 30 * 60 * 1000;
 
+/// What a group has not finished in one queue.
+#[derive(Clone, Copy)]
+pub(crate) struct Backlog {
+    pub(crate) queue_id: i32,
+    /// The offset of the oldest unfinished message.
+    pub(crate) oldest: i64,
+    pub(crate) messages: i64,
+    /// The end of the queue.
+    pub(crate) end: i64,
+}
+
 impl Positions {
+    pub(crate) fn backlog(&self, group: &str, topic: &str, queue_id: i32) -> Backlog {
+        let end = self.store.reader().max_offset(topic, queue_id).get().max(0);
+        let (oldest, messages) = if end == 0 {
+            (0, 0)
+        } else if let Some(received) = self.received_figures(group, topic, queue_id) {
+            // Messages after the oldest may be acknowledged. They do not count as lag.
+            (
+                received.oldest_offset,
+                received.waiting + received.in_flight,
+            )
+        } else {
+            let position = self.position(group, topic, queue_id);
+            (position, end - position)
+        };
+        Backlog {
+            queue_id,
+            oldest,
+            // A consumer may commit any offset.
+            messages: messages.max(0),
+            end,
+        }
+    }
+
     /// A group's offset in a queue. If none is stored, this is where the queue's consumer has started, or where a new
     /// consumer would start.
     pub(crate) fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {

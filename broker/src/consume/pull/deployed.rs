@@ -71,6 +71,7 @@ impl Plan {
             if !got.records.is_empty() || Instant::now() >= deadline {
                 break;
             }
+            self.record_progress(pulls, &got);
             // Whatever goes wrong now, the consumer first learns how far it is.
             self.offset = got.result.next_begin_offset.get();
             let more = self.read(pulls, Blocking::Refused).ok();

@@ -135,6 +135,36 @@ impl Plan {
         }
     }
 
+    /// Records how far the group has read, and what its filters have dropped before and after the messages that it gets.
+    pub(super) fn record_progress(&self, pulls: &Pulls, got: &Got) {
+        let (progress, next) = (&self.figures.pulled, got.result.next_begin_offset.get());
+        progress.record_read(self.offset..next);
+        if next.saturating_sub(self.offset) <= got.result.count as i64 {
+            return;
+        }
+        let offsets_in = |records: &Bytes| {
+            split_records(records.clone())
+                .map_while(Result::ok)
+                .map(|message| message.queue_offset())
+        };
+        let first = got
+            .records
+            .first()
+            .and_then(|records| offsets_in(records).next());
+        let last = got
+            .records
+            .last()
+            .and_then(|records| offsets_in(records).last());
+        let committed = pulls
+            .offsets
+            .get(&self.group, &self.topic, self.queue_id)
+            .unwrap_or(0);
+        progress.record_dropped(self.offset..first.unwrap_or(next), committed);
+        if let Some(last) = last {
+            progress.record_dropped(last.saturating_add(1)..next, committed);
+        }
+    }
+
     pub(crate) fn answer(
         &self,
         pulls: &Arc<Pulls>,
@@ -148,7 +178,7 @@ impl Plan {
         if let Some(grant) = &self.grant {
             grant.note_used(result.count);
         }
-        self.figures.pulled_to(result.next_begin_offset.get());
+        self.record_progress(pulls, got);
         let (normal, slow) = self.suggested;
         let mut suggested = match (
             config.broker.slave_read_enable,

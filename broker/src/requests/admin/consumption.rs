@@ -1,6 +1,6 @@
 //! How far groups and queues are: codes 202, 208, 308, 317 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
@@ -17,6 +17,7 @@ use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 
 use crate::base::Refusal;
 use crate::consume::positions::GroupQueue;
+use crate::lag::{has_left, topics_of, was_dropped};
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
@@ -32,25 +33,6 @@ pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i6
     )
     .ok()
     .flatten()
-}
-
-/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages wait there.
-fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
-    let mut topics: BTreeSet<_> = broker.offsets.topics_of(group).into_iter().collect();
-    topics.extend(broker.clients.topics_of(group));
-    topics.extend(broker.receives.unfinished_retry_topic(group));
-    topics
-}
-
-/// Whether the members of a group subscribe other topics now. Those that receive need not name the retry topic.
-fn has_left(broker: &Broker, group: &str, topic: &str) -> bool {
-    broker.clients.subscribes(group, topic) == Some(false)
-        && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
-}
-
-/// Whether a topic is listed only because the group has no members now.
-fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
-    broker.clients.subscribes(group, topic).is_none() && broker.positions.has_dropped(group, topic)
 }
 
 /// A group's place in the first `queues` queues of a topic.
@@ -69,19 +51,14 @@ fn add_progress(
                 .positions
                 .count_deleted(GroupQueue::new(group, topic, queue_id));
         }
-        let max = broker.store.reader().max_offset(topic, queue_id).get();
-        // A consumer may commit any offset. Tools subtract it from the end, and a lag is never negative.
-        let consumed = match broker.positions.received_figures(group, topic, queue_id) {
-            // Messages behind its offset may be acknowledged. They do not count as lag.
-            Some(figures) => max - figures.waiting - figures.in_flight,
-            None => broker.positions.position(group, topic, queue_id),
-        };
-        let consumed = consumed.min(max.max(0));
+        let backlog = broker.positions.backlog(group, topic, queue_id);
+        // Tools subtract this offset from the end.
+        let consumed = backlog.end - backlog.messages;
         let last = (consumed > 0)
             .then(|| store_time(broker, topic, queue_id, consumed - 1))
             .flatten();
         let progress = OffsetWrapper {
-            broker_offset: max.max(0),
+            broker_offset: backlog.end,
             consumer_offset: consumed,
             last_timestamp: last.unwrap_or(0),
         };

@@ -9,8 +9,9 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
+use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 use minimq_protocol::{Command, name, version};
-use minimq_store::internal::all_counters;
+use minimq_store::internal::{all_counters, room_below_watermark};
 use minimq_store::io::Space;
 
 use crate::config::WhenAlone;
@@ -31,6 +32,7 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     if !broker.replication.disk_hangs() {
         table.store(broker);
         table.disks(broker);
+        table.growth(broker);
     }
     table.queues_of_threads(broker);
     table.stages(broker);
@@ -39,6 +41,9 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 /// For so long after a group's last loss, tools warn of it.
 const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
+
+/// A younger log counts as this old, so that its first messages do not look like a flood.
+const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
 struct Table(BTreeMap<String, String>);
@@ -90,6 +95,9 @@ impl Table {
             if broker.clock.now_ms() - loss.last_ms < LOSS_SHOWN_MS {
                 self.put(loss.key(), loss.messages);
             }
+        }
+        for (key, value) in broker.node_fields() {
+            self.put(key, value);
         }
         for (key, value) in broker.check_health().to_fields() {
             self.put(key, value);
@@ -205,6 +213,27 @@ impl Table {
         if let Ok(space) = broker.store.log_store().disk().space(Path::new(log.trim())) {
             self.put("commitLogDirCapacity", capacity(space));
         }
+    }
+
+    /// Adds what tools need to tell how long the free space lasts.
+    fn growth(&mut self, broker: &Broker) {
+        let (store, config) = (&broker.store, broker.config.get());
+        if let Some(room) = room_below_watermark(store) {
+            self.put(DISK_ROOM, room);
+        }
+        self.put(DELETES_EARLY, config.store.clean_file_forcibly_enable);
+        self.put(LOG_HOURS, config.store.file_reserved_time);
+        // The average of the whole log is known after a restart and in a quiet hour. The last minute shows a surge.
+        let bytes = store.log().max_offset().get() - store.log().min_offset().get();
+        let earliest = store.reader().earliest_time_of_all().ok().flatten();
+        let average = earliest.map_or(0.0, |earliest| {
+            let age_ms = broker.clock.now_ms().saturating_sub(earliest);
+            bytes as f64 * 1000.0 / age_ms.max(MIN_LOG_AGE_MS) as f64
+        });
+        self.put(
+            LOG_RATE,
+            average.max(broker.stats.put_bytes_per_second()) as u64,
+        );
     }
 
     /// Adds counts and times of each stage of a send and of the store, which RocketMQ does not have.

@@ -161,6 +161,13 @@ pub(crate) fn bytes_above(space: Space, percent: u64) -> u64 {
     used.saturating_sub(allowed)
 }
 
+/// How many bytes can be written until [`used_percent`] is above `percent`.
+pub(crate) fn bytes_below(space: Space, percent: u64) -> u64 {
+    let used = space.total.saturating_sub(space.free);
+    let allowed = used.saturating_add(space.usable).saturating_mul(percent) / 100;
+    allowed.saturating_sub(used)
+}
+
 /// Name of the file that starts at `base`, with at least 20 digits.
 pub(crate) fn file_name(base: i64) -> String {
     format!("{base:020}")

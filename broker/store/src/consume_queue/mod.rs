@@ -8,6 +8,7 @@
 //! | `trim` | one queue: its end after a stop, its beginning after cleaning |
 //! | `correct` | one queue: entries that are replaced, and an end that differs from the listed one |
 //! | `by_time` | one queue: which message was stored when |
+//! | `usage` | one queue: how many bytes its records take in the log |
 //! | [`ext`] | extension units |
 //! | [`table`] | all queues |
 //! | `queue_list` | which queues there were, to notice one whose files are gone |
@@ -35,6 +36,7 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 mod trim;
+pub(crate) mod usage;
 
 pub(crate) use deletions::{Deletions, QueueNames};
 pub use entry::QueueEntry;

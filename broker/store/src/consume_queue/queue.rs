@@ -24,6 +24,7 @@ use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtUnit, ExtWriter};
 use super::segments::{Segments, Shared};
 use super::trim::OnDisk;
+use super::usage::RecordSizes;
 use super::{Blocking, QueueSettings, ReadError};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -108,6 +109,8 @@ pub(super) struct Writer {
     /// Whether there is no entry yet, in the files or in memory.
     pub(super) empty: bool,
     pub(super) ext: ExtWriter,
+    /// Of the entries that recovery has scanned, and of those added since.
+    pub(super) sizes: RecordSizes,
     /// What recovery found, until the queue is truncated.
     pub(super) on_disk: OnDisk,
     /// Whether an entry was added since the last call of [`ConsumeQueue::rest`].
@@ -246,6 +249,7 @@ impl ConsumeQueue {
         writer.physical_end = physical_end;
         writer.message_end = entry.physical_end().unwrap_or(writer.message_end);
         writer.busy = true;
+        writer.sizes.add(&entry);
         if record.physical_offset.get() < self.floor.load(Ordering::Relaxed) {
             self.hidden.store(number + 1, Ordering::Release);
         }
@@ -682,6 +686,7 @@ impl Writer {
             next_before_start: 0,
             empty: true,
             ext: ExtWriter::default(),
+            sizes: RecordSizes::default(),
             on_disk: OnDisk::default(),
             busy: false,
             deleted: false,

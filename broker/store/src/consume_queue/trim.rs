@@ -13,6 +13,7 @@ use super::ReadError;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtWriter};
 use super::queue::{ConsumeQueue, ENTRY, Writer};
+use super::usage::RecordSizes;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::recovery::RecordPlace;
@@ -51,10 +52,12 @@ impl ConsumeQueue {
             return Ok(None);
         };
         let scanned_from = self.scan_start(run, trusted)?;
-        let end = self.scan(scanned_from / ENTRY, last / ENTRY + self.entries_per_file())?;
+        let (end, sizes) =
+            self.scan(scanned_from / ENTRY, last / ENTRY + self.entries_per_file())?;
         let mut writer = self.writer.lock();
         self.min.store(first / ENTRY, Ordering::Release);
         self.go_on_at(&mut writer, end)?;
+        writer.sizes = sizes;
         writer.on_disk = OnDisk {
             end,
             dirty: !clean || end * ENTRY < *last,
@@ -86,8 +89,9 @@ impl ConsumeQueue {
         Ok(run[place])
     }
 
-    /// The offset after the last valid entry in `[from, to)`.
-    fn scan(&self, from: i64, to: i64) -> Result<i64, StoreError> {
+    /// The offset after the last valid entry in `[from, to)`, and the sizes of the records up to it.
+    fn scan(&self, from: i64, to: i64) -> Result<(i64, RecordSizes), StoreError> {
+        let mut sizes = RecordSizes::default();
         let mut end = from;
         let mut physical_end = 0;
         self.walk(from, to, |entry| {
@@ -96,10 +100,11 @@ impl ConsumeQueue {
                 return false;
             }
             physical_end = entry.physical_end().unwrap_or(physical_end);
+            sizes.add(entry);
             end += 1;
             true
         })?;
-        Ok(end)
+        Ok((end, sizes))
     }
 
     /// Calls `visit` with the entries `[from, to)` from the files until it returns false.

@@ -207,7 +207,7 @@ impl Reader {
     }
 
     /// Store time of the record at `at`; `None` if there is none. Only reads its head.
-    pub(super) fn time_at(&self, at: i64) -> Result<Option<i64>, StoreError> {
+    pub(crate) fn time_at(&self, at: i64) -> Result<Option<i64>, StoreError> {
         if at < 0 || at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }

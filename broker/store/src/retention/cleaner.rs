@@ -18,7 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use super::watermark::{DiskUse, Full, Verdict, Watermarks};
 use crate::clock::StoreClock;
 use crate::commit_log::CommitLog;
-use crate::commit_log::folders::{bytes_above, used_percent};
+use crate::commit_log::folders::{bytes_above, bytes_below, used_percent};
 use crate::config::StoreConfig;
 use crate::consume_queue::ConsumeQueues;
 use crate::error::{Refusal, StoreError};
@@ -275,7 +275,7 @@ impl Cleaner {
         Refusal {
             path,
             reason: format!(
-                "{percent} % of the disk are in use, messages are taken up to {mark} % (diskSpaceWarningLevelRatio)"
+                "the disk is {percent} % full, and the limit is {mark} % (diskSpaceWarningLevelRatio)"
             ),
             until_restart: false,
         }
@@ -288,6 +288,17 @@ impl Cleaner {
             log: self.log_space().map(used_percent),
             queues: self.queue_space().map(used_percent),
         }
+    }
+
+    /// See [`crate::internal::room_below_watermark`].
+    pub(crate) fn room_below_watermark(&self) -> Option<u64> {
+        let settings = self.settings();
+        let limit = if settings.forcibly {
+            settings.watermarks.deletes_early()
+        } else {
+            settings.watermarks.refuse
+        };
+        Some(bytes_below(self.log_space()?, limit))
     }
 
     /// Of several disks, the emptiest counts.

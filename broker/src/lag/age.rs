@@ -1,0 +1,108 @@
+//! Finds the age of the oldest message that waits for a group. This reads files, so the work is limited.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use minimq_protocol::message::split_records;
+use minimq_store::internal::{Seam, store_time_at};
+use minimq_store::{Blocking, GetRequest, QueueOffset};
+use tokio::time::Instant;
+
+use super::Measurement;
+use crate::consume::positions::Backlog;
+use crate::selector::PullFilter;
+use crate::selector::stored_bits::Wanted;
+use crate::services::Broker;
+
+/// After this time, the ages of the smaller lags stay unknown.
+const TIMEOUT: Duration = Duration::from_millis(800);
+/// With more lagging queues than this, only those with the largest lag are read for each group and topic.
+const MAX_QUEUES_READ: usize = 10_000;
+/// How long one queue is searched for a message that the subscription keeps.
+const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
+
+pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut lagging = Vec::from_iter(measurements.iter_mut().filter(|lag| lag.messages > 0));
+    lagging.sort_by_key(|lag| Reverse(lag.messages));
+    let queues: usize = lagging.iter().map(|lag| lag.backlogs.len()).sum();
+    let share = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
+    for lag in lagging {
+        if queues > MAX_QUEUES_READ {
+            lag.backlogs
+                .sort_by_key(|backlog| Reverse(backlog.messages));
+            lag.backlogs.truncate(share);
+        }
+        lag.age_ms = age_ms(broker, lag, deadline);
+    }
+}
+
+fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i64> {
+    let ages = Vec::from_iter(lag.backlogs.iter().map(|backlog| {
+        let offset = (Instant::now() < deadline).then(|| first_kept(broker, lag, backlog))?;
+        if offset >= backlog.end {
+            return Some(0);
+        }
+        let stored_ms = store_time(broker, &lag.topic, backlog.queue_id, offset)?;
+        Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
+    }));
+    // An age of 0 says that nothing waits, which has to be known of every queue.
+    let oldest = ages.iter().flatten().copied().max();
+    oldest.filter(|age| *age > 0 || !ages.contains(&None))
+}
+
+/// The offset of the first unfinished message that the group's filters are not known to drop.
+fn first_kept(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 {
+    let (topic, queue_id) = (lag.topic.as_str(), backlog.queue_id);
+    let skip_dropped = |offset| {
+        broker
+            .stats
+            .skip_dropped(lag.group, topic, queue_id, offset)
+    };
+    let mut offset = skip_dropped(backlog.oldest);
+    let Some(filter @ (PullFilter::Tags(_) | PullFilter::Sql(_))) = lag.filter.as_deref() else {
+        return offset;
+    };
+    let local = Seam::of(&broker.store, topic, queue_id).local().start..backlog.end;
+    let deadline = Instant::now() + SCAN_TIMEOUT;
+    while local.contains(&offset) && Instant::now() < deadline {
+        let request = GetRequest {
+            topic,
+            queue_id,
+            offset: QueueOffset(offset),
+            max_count: 1,
+            max_bytes: 1,
+        };
+        let mut records = Vec::new();
+        let read = Wanted::new(filter).read_until(
+            deadline,
+            &broker.store,
+            &request,
+            Blocking::Allowed,
+            &mut records,
+        );
+        if let Some(kept) = records.into_iter().flat_map(split_records).next() {
+            return kept.map_or(offset, |message| message.queue_offset());
+        }
+        match read.map(|result| result.next_begin_offset.get()) {
+            Ok(next) if next > offset => offset = skip_dropped(next),
+            _ => break,
+        }
+    }
+    offset
+}
+
+/// Tries the record's header first, because a checked read takes the whole record.
+fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
+    let store = &broker.store;
+    let queue = store.queues().get(topic, queue_id);
+    queue
+        .and_then(|queue| queue.entry(offset).ok()?)
+        .filter(|entry| !entry.is_filler())
+        .and_then(|entry| store_time_at(store, entry.physical_offset))
+        .or_else(|| {
+            broker
+                .archive_reads
+                .time_for_metrics(store, topic, queue_id, offset)
+        })
+}

@@ -1,0 +1,96 @@
+//! Measures how far groups are behind in their topics.
+
+mod age;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use minimq_protocol::internal::lag::Flow;
+
+use crate::consume::positions::{Backlog, LagSample};
+use crate::selector::PullFilter;
+use crate::services::Broker;
+use crate::state::MAX_QUEUES;
+
+pub(crate) use age::read_ages;
+
+/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages wait there.
+pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
+    let mut topics: BTreeSet<_> = broker.offsets.topics_of(group).into_iter().collect();
+    topics.extend(broker.clients.topics_of(group));
+    topics.extend(broker.receives.unfinished_retry_topic(group));
+    topics
+}
+
+/// Whether the members of a group subscribe other topics now. Those that receive need not name the retry topic.
+pub(crate) fn has_left(broker: &Broker, group: &str, topic: &str) -> bool {
+    broker.clients.subscribes(group, topic) == Some(false)
+        && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
+}
+
+/// Whether a topic is listed only because the group has no members now.
+pub(crate) fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
+    broker.clients.subscribes(group, topic).is_none() && broker.positions.has_dropped(group, topic)
+}
+
+/// A group in all queues of a topic.
+pub(crate) struct Measurement<'g> {
+    pub(crate) group: &'g str,
+    pub(crate) topic: String,
+    pub(crate) queues: i32,
+    pub(crate) messages: i64,
+    pub(crate) flow: Option<Flow>,
+    /// The age of the oldest waiting message, once [`read_ages`] has found it.
+    pub(crate) age_ms: Option<i64>,
+    /// Of the queues with a lag.
+    backlogs: Vec<Backlog>,
+    filter: Option<Arc<PullFilter>>,
+}
+
+impl<'g> Measurement<'g> {
+    /// Also adds to the history. `None` if the topic is gone, or the members have left it.
+    pub(crate) fn take(broker: &Broker, group: &'g str, topic: String) -> Option<Self> {
+        if !broker.topics.contains(&topic) || has_left(broker, group, &topic) {
+            return None;
+        }
+        let queues = broker.topics.queue_count(&topic).min(MAX_QUEUES);
+        let mut backlogs =
+            Vec::from_iter((0..queues).map(|id| broker.positions.backlog(group, &topic, id)));
+        let sample = LagSample {
+            at_ms: broker.clock.now_ms(),
+            arrived: backlogs.iter().map(|backlog| backlog.end).sum(),
+            lag: backlogs.iter().map(|backlog| backlog.messages).sum(),
+        };
+        backlogs.retain(|backlog| backlog.messages > 0);
+        let online = broker.clients.subscription(group, &topic);
+        let (flow, filter) = broker.lag_history.update(group, &topic, |series| {
+            if let Some((_, subscription)) = &online {
+                series.filter = subscription.as_ref().and_then(|known| known.filter.clone());
+            }
+            (series.advance(sample), series.filter.clone())
+        });
+        Some(Self {
+            group,
+            topic,
+            queues,
+            messages: sample.lag,
+            flow,
+            age_ms: backlogs.is_empty().then_some(0),
+            backlogs,
+            filter,
+        })
+    }
+}
+
+/// Adds a sample of each group to the history of a master.
+pub(crate) fn sample_all(broker: &Broker) {
+    let round_ms = broker.clock.now_ms();
+    if !broker.config.get().is_slave() {
+        for group in broker.groups.snapshot().1 {
+            for topic in topics_of(broker, &group.group_name) {
+                Measurement::take(broker, &group.group_name, topic);
+            }
+        }
+    }
+    broker.lag_history.forget_unsampled(round_ms);
+}

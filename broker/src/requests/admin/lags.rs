@@ -1,0 +1,70 @@
+//! The lag of groups as a count and as a time: code 31140.
+
+use std::sync::Arc;
+
+use minimq_common::acl::internal::Rights;
+use minimq_protocol::Command;
+use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport, TopicLag};
+
+use crate::base::Refusal;
+use crate::lag::{Measurement, read_ages, topics_of, was_dropped};
+use crate::services::Broker;
+
+use super::super::context::{Handled, success};
+
+pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let query = LagQuery::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let groups = match &query.group {
+        Some(group) => Vec::from_iter(broker.groups.get(group)),
+        None => broker.groups.snapshot().1,
+    };
+    let (mut report, mut measurements) = (LagReport::default(), Vec::new());
+    for settings in groups
+        .iter()
+        .filter(|group| rights.sees_group(&group.group_name))
+    {
+        let name = settings.group_name.as_str();
+        let mut topics = topics_of(broker, name);
+        topics.retain(|topic| {
+            query.topic.as_ref().is_none_or(|only| only == topic) && rights.sees(name, topic)
+        });
+        measurements.extend(
+            topics
+                .into_iter()
+                .filter_map(|topic| Measurement::take(broker, name, topic)),
+        );
+        let members = broker.clients.members_of(name);
+        let mut group = GroupReport::default();
+        group.is_paused = !settings.consume_enable;
+        group.members = members
+            .iter()
+            .map(|member| member.client_id.to_string())
+            .collect();
+        report.groups.insert(name.to_owned(), group);
+    }
+    read_ages(broker, &mut measurements);
+    for measured in measurements {
+        let lag = topic_lag(broker, &measured);
+        if let Some(group) = report.groups.get_mut(measured.group) {
+            group.topics.insert(measured.topic, lag);
+        }
+    }
+    report
+        .groups
+        .retain(|_, group| query.topic.is_none() || !group.topics.is_empty());
+    Ok(success(request).with_body(report.to_wire()))
+}
+
+fn topic_lag(broker: &Broker, measured: &Measurement<'_>) -> TopicLag {
+    let (group, topic) = (measured.group, measured.topic.as_str());
+    let mut lag = TopicLag::default();
+    lag.delivery_rate = broker.stats.group_tps(topic, group);
+    lag.flow = measured.flow;
+    lag.has_deployed_filter = broker.deployed.attached(group, topic).is_some();
+    lag.is_unsubscribed = was_dropped(broker, group, topic);
+    lag.messages = measured.messages;
+    lag.queues = measured.queues;
+    lag.time_ms = measured.age_ms;
+    lag
+}

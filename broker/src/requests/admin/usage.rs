@@ -1,0 +1,120 @@
+//! The sizes of topics: code 31141.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_common::acl::internal::Rights;
+use minimq_protocol::Command;
+use minimq_protocol::internal::usage::{TopicUsage, UsageQuery, UsageReport};
+use minimq_store::consume_queue::queue::ConsumeQueue;
+use minimq_store::internal::{QueueUsage, store_time_at};
+use tokio::time::Instant;
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::super::context::{Handled, success};
+use super::consumption::{queues_in_use, store_time};
+
+/// The files of the largest queues are sampled, up to this number and this time. The other estimates come from memory.
+const MAX_SAMPLED: usize = 512;
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(200);
+/// After this time, the remaining topics are reported without the time of their newest message.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+
+struct Estimate {
+    queue: Arc<ConsumeQueue>,
+    usage: QueueUsage,
+}
+
+pub(crate) fn topic_usage(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let deadline = Instant::now() + TIMEOUT;
+    let query = UsageQuery::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let mut topics = match query.topic {
+        Some(topic) => BTreeSet::from([topic]),
+        None => all_topics(broker),
+    };
+    topics.retain(|topic| rights.sees_topic(topic));
+    let mut estimates = Vec::from_iter(topics.iter().map(|topic| estimates_of(broker, topic)));
+    refine_largest(estimates.iter_mut().flatten().collect());
+    let mut report = UsageReport::default();
+    for (topic, queues) in topics.into_iter().zip(estimates) {
+        let mut usage = counts_of(broker, &topic);
+        usage.bytes = queues.iter().map(|queue| queue.usage.bytes).sum();
+        usage.purged_bytes = queues.iter().map(|queue| queue.usage.purged_bytes).sum();
+        if usage.messages > 0 && Instant::now() < deadline {
+            usage.last_ms = newest_time(broker, &queues).unwrap_or(0);
+        }
+        report.topics.insert(topic, usage);
+    }
+    Ok(success(request).with_body(report.to_wire()))
+}
+
+/// Includes the internal topics that only the store knows.
+fn all_topics(broker: &Broker) -> BTreeSet<String> {
+    let stored = broker.store.queues().topics().into_iter().map(String::from);
+    stored.chain(broker.topics.names_where(|_| true)).collect()
+}
+
+fn estimates_of(broker: &Broker, topic: &str) -> Vec<Estimate> {
+    let queues = broker.store.queues().of_topic(topic).into_iter();
+    queues
+        .map(|queue| Estimate {
+            usage: QueueUsage::from_memory(&queue),
+            queue,
+        })
+        .collect()
+}
+
+fn refine_largest(mut estimates: Vec<&mut Estimate>) {
+    let deadline = Instant::now() + SAMPLE_TIMEOUT;
+    estimates.retain(|estimate| !estimate.usage.is_exact);
+    estimates.sort_by_key(|estimate| Reverse(estimate.usage.bytes + estimate.usage.purged_bytes));
+    let largest = estimates.into_iter().take(MAX_SAMPLED);
+    for Estimate { queue, usage } in largest.take_while(|_| Instant::now() < deadline) {
+        if let Err(error) = usage.refine(queue) {
+            tracing::debug!(topic = queue.topic(), %error, "cannot sample the sizes of a queue");
+        }
+    }
+}
+
+/// Counts the same queues as request 202. An internal topic may have no settings.
+fn counts_of(broker: &Broker, topic: &str) -> TopicUsage {
+    let mut usage = TopicUsage::default();
+    usage.rate = broker.stats.topic_tps(topic);
+    if let Some(settings) = broker.topics.get(topic) {
+        for queue_id in 0..queues_in_use(&settings) {
+            let first = broker.positions.first_offset(topic, queue_id);
+            let messages = (broker.store.reader().max_offset(topic, queue_id).get() - first).max(0);
+            usage.messages += messages;
+            usage.queues += i32::from(queue_id < settings.write_queue_nums || messages > 0);
+        }
+    } else {
+        let queues = broker.store.queues().of_topic(topic);
+        usage.messages = queues
+            .iter()
+            .map(|queue| queue.max_offset() - queue.min_offset())
+            .sum();
+    }
+    usage
+}
+
+fn newest_time(broker: &Broker, queues: &[Estimate]) -> Option<i64> {
+    let newest = queues.iter().map(|queue| queue.usage.newest_at).max()?;
+    let is_in_log = queues.iter().any(|queue| queue.usage.bytes > 0);
+    if is_in_log && let Some(time) = store_time_at(&broker.store, newest) {
+        return Some(time);
+    }
+    let last_of = |Estimate { queue, .. }: &Estimate| {
+        store_time(
+            broker,
+            queue.topic(),
+            queue.queue_id(),
+            queue.max_offset() - 1,
+        )
+    };
+    queues.iter().filter_map(last_of).max()
+}

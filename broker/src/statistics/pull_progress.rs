@@ -1,0 +1,61 @@
+//! How far a group has pulled from a queue, and which messages its filters have dropped on the way.
+//!
+//! Some consumers commit only after a message that they got. Their offset then rests before dropped messages, which wait for nobody.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use crate::base::Mutex;
+
+#[derive(Debug, Default)]
+pub(crate) struct PullProgress {
+    /// Where the next pull starts.
+    next: AtomicI64,
+    dropped: Mutex<DroppedRuns>,
+}
+
+/// Runs of consecutive dropped messages.
+#[derive(Debug, Default)]
+struct DroppedRuns {
+    latest: Range<i64>,
+    /// An earlier run, in which the committed offset was when the next run began.
+    at_commit: Range<i64>,
+}
+
+impl PullProgress {
+    pub(super) fn next(&self) -> i64 {
+        self.next.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_next(&self, offset: i64) {
+        self.next.store(offset, Ordering::Relaxed);
+    }
+
+    /// Records the offsets that a pull has read. A consumer that goes back may have another filter.
+    pub(crate) fn record_read(&self, offsets: Range<i64>) {
+        if offsets.start < self.next() {
+            *self.dropped.lock() = DroppedRuns::default();
+        }
+        self.set_next(offsets.end);
+    }
+
+    pub(crate) fn record_dropped(&self, offsets: Range<i64>, committed: i64) {
+        let mut runs = self.dropped.lock();
+        if offsets.start == runs.latest.end {
+            runs.latest.end = offsets.end;
+        } else if !offsets.is_empty() {
+            let earlier = std::mem::replace(&mut runs.latest, offsets);
+            if earlier.contains(&committed) {
+                runs.at_commit = earlier;
+            }
+        }
+    }
+
+    pub(super) fn skip_dropped(&self, offset: i64) -> i64 {
+        let runs = self.dropped.lock();
+        let run = [&runs.at_commit, &runs.latest]
+            .into_iter()
+            .find(|run| run.contains(&offset));
+        run.map_or(offset, |run| run.end)
+    }
+}

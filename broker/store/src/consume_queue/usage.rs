@@ -1,0 +1,85 @@
+//! Estimates how many bytes a queue's records take in the log, as their number times their mean size.
+
+use std::ops::Range;
+
+use super::entry::{QueueEntry, entries};
+use super::queue::ConsumeQueue;
+use super::{Blocking, ReadError};
+
+/// A sample consists of this many evenly spaced runs of entries.
+const RUNS: i64 = 16;
+/// Entries in a run: about one page.
+const RUN_LEN: i64 = 200;
+
+/// A sum of record sizes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RecordSizes {
+    count: i64,
+    bytes: i64,
+    last: i32,
+}
+
+impl RecordSizes {
+    pub(super) fn add(&mut self, entry: &QueueEntry) {
+        if entry.physical_end().is_some() {
+            self.count += 1;
+            self.bytes += i64::from(entry.size);
+            self.last = entry.size;
+        }
+    }
+
+    fn scaled_to(self, offsets: Range<i64>) -> i64 {
+        let mean = self.bytes as f64 / self.count.max(1) as f64;
+        (mean * (offsets.end - offsets.start).max(0) as f64).round() as i64
+    }
+}
+
+/// The bytes of one queue in the log.
+#[derive(Debug, Clone, Copy)]
+pub struct QueueUsage {
+    /// Of the readable messages.
+    pub bytes: i64,
+    /// Of the purged or expired messages.
+    pub purged_bytes: i64,
+    /// Whether the mean size is that of just the readable messages, so that a sample would not improve it.
+    pub is_exact: bool,
+    /// The log offset of the newest record. It may be wrong after the log was truncated.
+    pub newest_at: i64,
+}
+
+impl QueueUsage {
+    /// Reads no file.
+    #[must_use]
+    pub fn from_memory(queue: &ConsumeQueue) -> Self {
+        let writer = queue.writer.lock();
+        let (min, max) = (queue.min_offset(), queue.max_offset());
+        Self {
+            bytes: writer.sizes.scaled_to(min..max),
+            purged_bytes: writer.sizes.scaled_to(queue.stored_min()..min),
+            is_exact: min == 0 && writer.sizes.count == max,
+            newest_at: writer.physical_end - i64::from(writer.sizes.last),
+        }
+    }
+
+    /// Takes the mean sizes from a sample of the queue's files.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn refine(&mut self, queue: &ConsumeQueue) -> Result<(), ReadError> {
+        let min = queue.min_offset();
+        self.bytes = sampled_bytes(queue, min..queue.max_offset())?;
+        self.purged_bytes = sampled_bytes(queue, queue.stored_min()..min)?;
+        Ok(())
+    }
+}
+
+fn sampled_bytes(queue: &ConsumeQueue, offsets: Range<i64>) -> Result<i64, ReadError> {
+    let step = ((offsets.end - offsets.start) / RUNS).max(RUN_LEN);
+    let (mut sizes, mut run) = (RecordSizes::default(), Vec::new());
+    for from in offsets.clone().step_by(step as usize) {
+        let count = RUN_LEN.min(offsets.end - from) as usize;
+        queue.read(from, count, &mut run, Blocking::Allowed)?;
+        entries(&run).for_each(|entry| sizes.add(&entry));
+    }
+    Ok(sizes.scaled_to(offsets))
+}
