@@ -57,8 +57,8 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
         ("user limit U", "Did you mean quota set?"),
         ("quota limit user U", "Did you mean quota set?"),
         ("cluster move-master", "Did you mean broker elect?"),
-        ("topic create T --retention 7d", "--set reserve.time=30d"),
-        ("topic alter T --retention=7d", "--set reserve.time=30d"),
+        ("topic create T --ttl 7d", "--retention 30d"),
+        ("topic alter T --max-age=7d", "--retention 30d"),
         ("cluster alter --retention 7d", "--set fileReservedTime="),
         ("quota set --user U send.rate=1", "quota set user shop"),
         ("topic create T -c a=1", "use --set a=1"),
@@ -171,9 +171,11 @@ fn a_group_is_changed_moved_and_described_with_its_filter() {
         "a\nb\n"
     );
     lab.ok("group seek billing --to start");
+    let topic = describe(&lab, "topic", "Orders");
+    let readers = topic["groups"].as_array().unwrap().iter();
     assert_eq!(
-        describe(&lab, "topic", "Orders")["groups"],
-        json!([{ "group": "billing", "lag": 2 }])
+        Vec::from_iter(readers.map(|reader| json!([reader["group"], reader["lag"]]))),
+        [json!(["billing", 2])]
     );
     assert_eq!(
         describe(&lab, "group", "billing")["progress"]["diffTotal"],

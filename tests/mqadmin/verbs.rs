@@ -306,15 +306,22 @@ fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
             shown(line)
                 .lines()
                 .skip(1)
-                .map(|row| Vec::from_iter(row.split_whitespace().take(5)).join(" ")),
+                .map(|row| Vec::from_iter(row.split_whitespace()).join(" ")),
         )
     };
     let topics = rows("topic list");
     assert!(
-        topics.len() == 1 && topics[0].starts_with("T 2 3 ") && topics[0].ends_with(" 3"),
+        topics.len() == 2
+            && topics[0].starts_with("T 2 3 ~")
+            && topics[0].split(' ').nth(6) == Some("3")
+            && topics[1].starts_with("Sizes are estimates"),
         "{topics:?}"
     );
-    assert_eq!(rows("group list"), ["G paused 0 3 T"]);
+    let groups = rows("group list");
+    assert!(
+        groups.len() == 1 && groups[0].starts_with("G paused 0 3 ") && groups[0].ends_with(" T"),
+        "{groups:?}"
+    );
     for (line, state, first_in_pipe) in [
         (
             "topic describe T",
@@ -331,7 +338,7 @@ fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
             "Broker broker-a: master ",
             "=====",
         ),
-        ("group list --all", "#Addr", "#Addr"),
+        ("group list --all", "Address", "#Addr"),
         ("topic list --all", "%RETRY%G", "%RETRY%G\n"),
     ] {
         assert!(shown(line).starts_with(state), "{}", shown(line));

@@ -6,14 +6,16 @@ use minimq_protocol::name::RETRY_PREFIX;
 use serde_json::json;
 
 use super::internals::{MastersArgs, parts};
+use super::lag_columns::lag_details;
 use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
-use crate::queries::progress::groups_at;
+use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::shape::json_of;
 use crate::report::{Colour, Report};
+use crate::text;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -68,26 +70,33 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
 
 /// The groups of users, with their state and lag.
 async fn own_groups(cx: &Context, masters: &[String]) -> Outcome {
-    let (groups, missing) = groups_at(cx, masters).await?;
-    Ok(Report::default().missing(missing).text_columns(
+    let (groups, missing) = lag::read(cx, masters, Scope::All).await?;
+    let mut columns: Vec<Column<GroupLag>> = vec![
+        ("#Group", "", |group| same(&*group.group)),
+        ("#State", "", |group| {
+            same(group.state()).colour_row_if(
+                group.is_paused || group.is_late(lag::LATE_AFTER),
+                Colour::Yellow,
+            )
+        }),
+        ("#Members", "", |group| same(group.members.len())),
+        ("#Lag", "", |group| same(group.total.messages)),
+    ];
+    columns.extend(lag_details(true));
+    columns.push(("#Topics", "", |group| {
+        let topics = group
+            .topics
+            .keys()
+            .filter(|topic| !topic.starts_with(RETRY_PREFIX));
+        same(text::one_line(
+            &Vec::from_iter(topics.map(String::as_str)).join(","),
+            30,
+        ))
+    }));
+    Ok(Report::default().missing(missing).screen_columns(
         &groups,
-        &[
-            ("#Group", |one| same(&*one.group)),
-            ("#State", |one| match one.clients.len() {
-                _ if one.is_paused => same("paused").colour_row(Some(Colour::Yellow)),
-                0 => same("offline"),
-                _ => same("running"),
-            }),
-            ("#Members", |one| same(one.clients.len())),
-            ("#Lag", |one| same(one.diff)),
-            ("#Topics", |one| {
-                let topics = one
-                    .topics
-                    .iter()
-                    .filter(|topic| !topic.starts_with(RETRY_PREFIX));
-                same(Vec::from_iter(topics.map(String::as_str)).join(","))
-            }),
-        ],
+        &columns,
+        &["#Topics", "#Members"],
     ))
 }
 

@@ -9,13 +9,15 @@ use minimq_protocol::body::{MessageQueue, OffsetWrapper};
 use minimq_protocol::name;
 use serde_json::json;
 
+use super::lag_columns::lag_details;
 use super::receiving;
 use crate::columns::{Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::losses;
-use crate::queries::progress::{all_groups, group_stats, owners};
+use crate::queries::progress::{GroupProgress, all_groups, group_stats, owners};
 use crate::queries::ranking::Order;
 use crate::reach::Needs;
 use crate::report::Report;
@@ -155,8 +157,16 @@ pub(super) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         json["received"] = json_rows(&received, receiving::COLUMNS);
         report = report
             .line("")
-            .line("It receives single messages:")
+            .line(if dialect::is_plain() {
+                "The group receives single messages:"
+            } else {
+                "It receives single messages:"
+            })
             .columns(&received, receiving::COLUMNS);
+    }
+    // `group describe` has the totals in its first line.
+    if dialect::is_plain() {
+        return Ok(report.with_json(json));
     }
     Ok(report
         .with_json(json)
@@ -181,29 +191,29 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     order.sort(&mut groups, |one| {
         (one.clients.len() as i64, one.tps, one.diff)
     });
-    let report = Report::default().columns(
-        &groups,
-        &[
-            ("#Group", "group", |one| same(&*one.group)),
-            ("#Count", "count", |one| same(one.clients.len())),
-            ("#Version", "version", |one| {
-                same(
-                    one.newest
-                        .as_ref()
-                        .map_or("OFFLINE", |newest| &newest.version),
-                )
-            }),
-            ("#Type", "type", |one| same(one.kind())),
-            // The message model only applies to push consumers.
-            ("#Model", "model", |one| {
-                let model = one.model.filter(|_| one.kind() == "PUSH");
-                same(model.map(|model| model.to_string()))
-            }),
-            ("#TPS", "tps", |one| {
-                shown(one.tps, format!("{:.0}", one.tps))
-            }),
-            ("#Diff Total", "diffTotal", |one| same(one.diff)),
-        ],
-    );
-    Ok(report.missing(missing))
+    let mut columns: Vec<Column<GroupProgress>> = vec![
+        ("#Group", "group", |one| same(&*one.group)),
+        ("#Count", "count", |one| same(one.clients.len())),
+        ("#Version", "version", |one| {
+            same(
+                one.newest
+                    .as_ref()
+                    .map_or("OFFLINE", |newest| &newest.version),
+            )
+        }),
+        ("#Type", "type", |one| same(one.kind())),
+        // The message model only applies to push consumers.
+        ("#Model", "model", |one| {
+            let model = one.model.filter(|_| one.kind() == "PUSH");
+            same(model.map(|model| model.to_string()))
+        }),
+        ("#TPS", "tps", |one| {
+            shown(one.tps, format!("{:.0}", one.tps))
+        }),
+        ("#Diff Total", "diffTotal", |one| same(one.diff)),
+    ];
+    columns.extend(lag_details(false));
+    Ok(Report::default()
+        .columns(&groups, &columns)
+        .missing(missing))
 }

@@ -8,7 +8,9 @@ use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::disk::space_after_purge;
 use crate::queries::overview::size;
+use crate::queries::ranking::Total;
 use crate::report::{Colour, Report};
 use crate::target::Target;
 use crate::values::WrongValue;
@@ -156,6 +158,14 @@ pub(super) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         args.target.as_option()
     ));
     let brokers = brokers(cx, &args.target, Some(topic)).await?;
+    let totals = cx.all(&brokers, |addr| Total::at(cx, addr, topic)).await;
+    let newest = totals
+        .iter()
+        .flatten()
+        .map(|total| total.last_ms)
+        .filter(|ms| *ms > 0)
+        .max();
+    let newest = newest.unwrap_or(until).min(until);
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
         .await?;
@@ -168,8 +178,22 @@ pub(super) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
             text::count(count, "message")
         )
     });
-    let json = json!({ "topic": topic, "before": before, "brokers": Vec::from_iter(counts) });
-    Ok(Report::new(json).lines(lines).missing(missing))
+    let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
+    let spaces = cx
+        .all(&purged, |(addr, _)| space_after_purge(cx, addr, newest))
+        .await;
+    let space = spaces
+        .into_iter()
+        .flatten()
+        .max_by_key(|space| space.expires_ms);
+    let json = json!({
+        "topic": topic, "before": before, "brokers": Vec::from_iter(counts),
+        "spaceBackAfter": space.as_ref().map(|space| space.expires_ms),
+    });
+    let space = space
+        .filter(|_| cx.is_on_terminal())
+        .map(|space| space.sentence());
+    Ok(Report::new(json).lines(lines).lines(space).missing(missing))
 }
 
 fn time(ms: Option<i64>) -> Cell {

@@ -151,7 +151,7 @@ struct TopicListArgs {
     /// On a terminal, prints what pipes get: all names, also of system, retry and dead-letter topics
     #[arg(long)]
     all: bool,
-    /// Adds figures, and sorts by name, size (messages), rate or lag
+    /// Adds figures, and sorts by name, size (bytes on a terminal, otherwise messages), rate or lag
     #[arg(long)]
     sort: Option<Order>,
 }

@@ -1,6 +1,12 @@
 //! Judges a broker's disk by its figures. mini-MQ's brokers also warn by themselves, but those of RocketMQ only tell their usage.
 
+mod forecast;
+mod purge;
+
 use std::collections::BTreeMap;
+
+pub(crate) use forecast::{Forecast, forecasts};
+pub(crate) use purge::space_after_purge;
 
 /// A usage from here on is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
 pub(crate) const HIGH: f64 = 0.75;

@@ -6,10 +6,9 @@ use minimq_client::Error;
 use minimq_protocol::body::{
     ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue, OffsetWrapper,
 };
-use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
-use minimq_protocol::{Command, name};
+use minimq_protocol::code::response;
 
+use super::lag::{self, GroupLag, Lag, Scope};
 use crate::context::Context;
 use crate::failure::Failure;
 
@@ -54,39 +53,11 @@ pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, 
     owners
 }
 
-/// Whether to show a group. Every broker has some groups of its own, which are not shown.
-pub(crate) fn is_shown(group: &str) -> bool {
-    !name::is_system_group(group)
-        && !["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP"].contains(&group)
-        && !group.starts_with("CID_ONS")
-}
-
 /// The number of messages by which a group is behind in a queue.
 pub(crate) fn behind(offsets: &OffsetWrapper) -> i64 {
     offsets
         .broker_offset
         .saturating_sub(offsets.consumer_offset)
-}
-
-/// A stopped group's lag at a master, without the topics that it has dropped. `None` if the master does not say.
-pub(crate) async fn subscribed_lag(cx: &Context, master: &str, group: &str) -> Option<i64> {
-    let request = Command::request(request::GET_CONSUME_STATS)
-        .with_ext("consumerGroup", group)
-        .with_ext(WITHOUT_DROPPED_FIELD, "true");
-    let answer = cx
-        .admin
-        .raw(master, request)
-        .await
-        .ok()
-        .filter(|answer| answer.code == response::SUCCESS)?;
-    let stats = ConsumeStats::from_json(&answer.body).ok()?;
-    Some(stats.offset_table.values().map(behind).sum())
-}
-
-/// What one broker reports about a group.
-struct Part {
-    stats: Result<ConsumeStats, Error>,
-    members: Result<FullConsumerConnection, Error>,
 }
 
 /// What a member runs, ordered from old to new.
@@ -102,8 +73,6 @@ pub(crate) struct Software {
 #[derive(Default)]
 pub(crate) struct GroupProgress {
     pub(crate) group: String,
-    /// At one broker or more.
-    pub(crate) is_paused: bool,
     pub(crate) clients: BTreeSet<String>,
     pub(crate) newest: Option<Software>,
     pub(crate) consume_type: Option<ConsumeType>,
@@ -112,9 +81,38 @@ pub(crate) struct GroupProgress {
     pub(crate) diff: i64,
     pub(crate) queues: usize,
     pub(crate) topics: BTreeSet<String>,
+    pub(crate) lag: Lag,
 }
 
 impl GroupProgress {
+    fn of(group: &GroupLag) -> Self {
+        Self {
+            group: group.group.clone(),
+            clients: group.members.clone(),
+            tps: group.total.delivery_rate,
+            diff: group.total.messages,
+            queues: group.total.queues,
+            topics: group.topics.keys().cloned().collect(),
+            lag: group.total,
+            ..Self::default()
+        }
+    }
+
+    fn add_members(&mut self, members: &FullConsumerConnection) {
+        for member in &members.connection_set {
+            let version = members.extras.of(member);
+            let software = Software {
+                number: member.version,
+                parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
+                language: member.language.clone().unwrap_or_default(),
+                version,
+            };
+            self.newest = self.newest.take().max(Some(software));
+        }
+        self.consume_type = self.consume_type.or(members.consume_type);
+        self.model = self.model.or(members.message_model);
+    }
+
     pub(crate) fn kind(&self) -> &'static str {
         match self.consume_type {
             Some(ConsumeType::ConsumeActively) => "PULL",
@@ -128,76 +126,35 @@ impl GroupProgress {
 /// All groups of all masters, and what could not be read. Each master is asked only for its own groups, which needs
 /// no routes.
 pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
-    groups_at(cx, &cx.master_addrs().await?).await
+    let masters = cx.master_addrs().await?;
+    let (lags, mut missing) = lag::read(cx, &masters, Scope::All).await?;
+    Ok((with_members(cx, &lags, &mut missing).await, missing))
 }
 
-/// As [`all_groups`], for some masters.
-pub(crate) async fn groups_at(
+/// Adds how the members of the running groups consume, and what they run.
+pub(crate) async fn with_members(
     cx: &Context,
-    masters: &[String],
-) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
-    let (known, mut missing) = cx.each(masters, |addr| cx.admin.groups(addr)).await?;
-    let (mut asked, mut paused) = (Vec::new(), BTreeSet::new());
-    for (addr, groups) in known {
-        let disabled = groups
-            .subscription_group_table
-            .iter()
-            .filter(|(_, group)| !group.consume_enable);
-        paused.extend(disabled.map(|(name, _)| name.clone()));
-        let names = groups.subscription_group_table.into_keys();
-        asked.extend(
-            names
-                .filter(|group| is_shown(group))
-                .map(|group| (addr, group)),
-        );
-    }
-    let parts = cx
-        .all(&asked, |(addr, group)| async move {
-            Part {
-                stats: cx.admin.consume_stats_at(addr, group, None).await,
-                members: cx.admin.full_consumer_connections(group, Some(addr)).await,
-            }
+    groups: &[GroupLag],
+    missing: &mut Vec<String>,
+) -> Vec<GroupProgress> {
+    let answers = cx.all(groups, |group| {
+        cx.all(&group.masters_with_members, move |addr| {
+            cx.admin
+                .full_consumer_connections(&group.group, Some(addr.as_str()))
         })
-        .await;
-    let mut groups: BTreeMap<&str, GroupProgress> = BTreeMap::new();
-    for ((addr, group), part) in asked.iter().zip(parts) {
-        let one = groups.entry(group).or_default();
-        match part.stats {
-            Ok(stats) => {
-                one.tps += stats.consume_tps;
-                one.queues += stats.offset_table.len();
-                for (queue, offsets) in stats.offset_table {
-                    one.diff += behind(&offsets);
-                    one.topics.insert(queue.topic);
-                }
-            }
-            Err(error) => missing.push(format!("{group} at {addr}: {error}")),
-        }
-        match part.members {
-            Ok(members) => {
-                for member in &members.connection_set {
-                    let version = members.extras.of(member);
-                    let software = Software {
-                        number: member.version,
-                        parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
-                        language: member.language.clone().unwrap_or_default(),
-                        version,
-                    };
-                    one.newest = one.newest.take().max(Some(software));
-                    one.clients.insert(member.client_id.clone());
-                }
-                one.consume_type = one.consume_type.or(members.consume_type);
-                one.model = one.model.or(members.message_model);
-            }
-            // No member is connected to this broker.
-            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
-            Err(error) => missing.push(format!("{group} at {addr}: {error}")),
-        }
-    }
-    let groups = groups.into_iter().map(|(group, one)| GroupProgress {
-        group: group.to_owned(),
-        is_paused: paused.contains(group),
-        ..one
     });
-    Ok((groups.collect(), missing))
+    let mut all = Vec::new();
+    for (group, answers) in groups.iter().zip(answers.await) {
+        let mut progress = GroupProgress::of(group);
+        for (addr, answer) in group.masters_with_members.iter().zip(answers) {
+            match answer {
+                Ok(members) => progress.add_members(&members),
+                // The last member has just left.
+                Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
+                Err(error) => missing.push(format!("{} at {addr}: {error}", group.group)),
+            }
+        }
+        all.push(progress);
+    }
+    all
 }

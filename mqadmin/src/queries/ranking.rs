@@ -6,13 +6,20 @@ use std::time::Duration;
 
 use minimq_client::Error;
 use minimq_protocol::body::TopicStatsTable;
-use tokio::time::{Instant, timeout_at};
+use minimq_protocol::internal::usage::{TopicUsage, UsageQuery};
+use tokio::time::timeout;
 
-use super::progress::{behind, is_shown};
+use super::answers::may_be_unknown;
+use super::lag::{self, Lag, Scope};
 use super::statistics::incoming_rate;
+use super::topics::is_of_brokers;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::text;
 use crate::values::choice;
+
+/// Goes with each table of sizes.
+pub(crate) const SIZE_NOTE: &str = "Sizes are estimates, for one copy and without the archive.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -57,11 +64,17 @@ impl FromStr for Order {
 }
 
 /// The figures of all queues of a topic together.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 pub(crate) struct Total {
     pub(crate) queues: usize,
     pub(crate) messages: i64,
     pub(crate) last_ms: i64,
+    /// Estimated bytes of the readable messages on disk. `None` if a broker does not report them.
+    pub(crate) bytes: Option<u64>,
+    /// Estimated bytes of purged or expired messages that are still on disk.
+    pub(crate) purged_bytes: u64,
+    /// Messages received per second.
+    pub(crate) rate: f64,
 }
 
 impl Total {
@@ -73,50 +86,177 @@ impl Total {
             queues: queues().count(),
             messages: held.fold(0, i64::saturating_add),
             last_ms: times.max().unwrap_or(0),
+            ..Self::default()
+        }
+    }
+
+    /// A topic at one broker.
+    pub(crate) async fn at(cx: &Context, addr: &str, topic: &str) -> Result<Self, Error> {
+        let mut query = UsageQuery::default();
+        query.topic = Some(topic.to_owned());
+        let usage = match cx.admin.topic_usage(addr, &query).await {
+            Err(error) if may_be_unknown(&error) => None,
+            answer => answer?.topics.remove(topic),
+        };
+        let Some(usage) = usage else {
+            return Ok(Self::of(&cx.admin.topic_stats_at(addr, topic).await?));
+        };
+        let mut total = Self::default();
+        total.add(&usage);
+        Ok(total)
+    }
+
+    fn add(&mut self, usage: &TopicUsage) {
+        self.queues += usize::try_from(usage.queues).unwrap_or(0);
+        self.messages = self.messages.saturating_add(usage.messages);
+        self.last_ms = self.last_ms.max(usage.last_ms);
+        self.bytes = Some(
+            self.bytes
+                .unwrap_or(0)
+                .saturating_add(usage.bytes.unsigned_abs()),
+        );
+        self.purged_bytes = self
+            .purged_bytes
+            .saturating_add(usage.purged_bytes.unsigned_abs());
+        self.rate += usage.rate;
+    }
+
+    pub(crate) fn bytes_on_disk(&self) -> Option<u64> {
+        Some(self.bytes?.saturating_add(self.purged_bytes))
+    }
+
+    /// Without bytes, the number of messages has to do.
+    pub(crate) fn rank_by_size(&self) -> i64 {
+        self.bytes_on_disk()
+            .map_or(self.messages, |bytes| bytes as i64)
+    }
+
+    /// `~28.6 MiB`, or `0 B + ~1.0 GiB removed` while purged or expired messages take space.
+    pub(crate) fn size_text(&self) -> String {
+        let readable = match self.bytes {
+            None => "?".to_owned(),
+            Some(0) => text::size(0),
+            Some(bytes) => format!("~{}", text::size(bytes)),
+        };
+        match self.purged_bytes {
+            0 => readable,
+            purged => format!("{readable} + ~{} removed", text::size(purged)),
         }
     }
 }
 
 pub(crate) struct TopicFigures<'t> {
     pub(crate) topic: &'t str,
-    /// `None` if a broker has not answered.
+    /// `None` if a broker has not answered, or the user may not see the topic.
     pub(crate) total: Option<Total>,
     /// Messages received per second.
     pub(crate) rate: f64,
     /// The lag of the group that is furthest behind.
     pub(crate) lag: i64,
+    /// Of the group whose oldest message has waited longest.
+    pub(crate) slowest: Lag,
 }
 
-/// Lags by topic, and then by group.
-type GroupLags = BTreeMap<String, BTreeMap<String, i64>>;
-
-/// Sends one request to each master.
-pub(crate) async fn group_lags(
+/// The lags of each topic's groups.
+async fn lags(
     cx: &Context,
-    masters: &[String],
-) -> Result<(GroupLags, Vec<String>), Failure> {
-    let (answers, missing) = cx
-        .each(masters, |addr| cx.admin.broker_consume_stats(addr, false))
-        .await?;
-    let lists = answers.iter().flat_map(|(_, all)| &all.consume_stats_list);
-    let mut sums = GroupLags::new();
-    for (group, topics) in lists.flatten().filter(|(group, _)| is_shown(group)) {
-        for (queue, offsets) in topics.iter().flat_map(|topic| &topic.offset_table) {
-            let groups = sums.entry(queue.topic.clone()).or_default();
-            let sum = groups.entry(group.clone()).or_default();
-            *sum = sum.saturating_add(behind(offsets));
+    topics: &[String],
+) -> Result<(BTreeMap<String, Vec<Lag>>, Vec<String>), Failure> {
+    let scope = match topics {
+        [topic] => Scope::Topic(topic),
+        _ => Scope::All,
+    };
+    let (groups, missing) = lag::read(cx, &cx.master_addrs().await?, scope).await?;
+    let mut lags: BTreeMap<String, Vec<Lag>> = BTreeMap::new();
+    for (topic, lag) in groups.into_iter().flat_map(|group| group.topics) {
+        lags.entry(topic).or_default().push(lag);
+    }
+    Ok((lags, missing))
+}
+
+/// By topic, and what could not be read.
+type Totals = (BTreeMap<String, Total>, Vec<String>);
+
+/// Sends one request to each broker set. The result may have further topics, such as internal ones without a route.
+pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
+    let mut query = UsageQuery::default();
+    query.topic = topics.first().filter(|_| topics.len() == 1).cloned();
+    // The master comes first. A set without one is read from a slave.
+    let mut sets = cx.places(None).await?;
+    sets.dedup_by(|next, first| next.broker == first.broker);
+    let answers = cx
+        .all(&sets, |set| cx.admin.topic_usage(&set.addr, &query))
+        .await;
+    let (mut totals, mut missing) = Totals::default();
+    let mut failed = Vec::new();
+    for (set, answer) in sets.iter().zip(answers) {
+        match answer {
+            Ok(report) => {
+                for (topic, usage) in report.topics {
+                    totals.entry(topic).or_default().add(&usage);
+                }
+            }
+            Err(error) if may_be_unknown(&error) => return Ok(totals_one_by_one(cx, topics).await),
+            Err(error) => {
+                missing.push(cx.reach.describe(&set.addr, &error.into()));
+                failed.push(set.broker.as_str());
+            }
         }
     }
-    Ok((sums, missing))
+    // The list contains names of clusters, which no broker needs to have.
+    for topic in topics.iter().filter(|topic| is_of_brokers(topic, &sets)) {
+        totals.entry(topic.clone()).or_default();
+    }
+    if !failed.is_empty() {
+        // A part of a topic must not pass for the whole.
+        let reported = Vec::from_iter(totals.keys().cloned());
+        let routes = cx.all(&reported, |topic| cx.admin.topic_route(topic)).await;
+        for (topic, route) in reported.iter().zip(routes) {
+            if route.is_ok_and(|route| route.each_broker().any(|(set, _)| failed.contains(&set))) {
+                totals.remove(topic);
+            }
+        }
+    }
+    Ok((totals, missing))
 }
 
-/// The largest lag of a group in each topic.
-async fn lags(cx: &Context) -> Result<(BTreeMap<String, i64>, Vec<String>), Failure> {
-    let (lags, missing) = group_lags(cx, &cx.master_addrs().await?).await?;
-    let largest = lags
-        .into_iter()
-        .map(|(topic, groups)| (topic, groups.into_values().fold(0, i64::max)));
-    Ok((largest.collect(), missing))
+/// For brokers of RocketMQ, and older ones. They report no bytes.
+async fn totals_one_by_one(cx: &Context, topics: &[String]) -> Totals {
+    let of_topic = async |topic: &str| match cx.admin.topic_stats(topic).await {
+        Ok(stats) => incoming_rate(cx, topic).await.map(|rate| Total {
+            rate,
+            ..Total::of(&stats)
+        }),
+        Err(Error::TopicNotFound { .. } | Error::NoQueue { .. }) => Ok(Total::default()),
+        Err(error) => Err(error),
+    };
+    let (mut totals, mut missing) = Totals::default();
+    for (topic, answer) in topics
+        .iter()
+        .zip(cx.all(topics, |topic| of_topic(topic)).await)
+    {
+        match answer {
+            Ok(total) => _ = totals.insert(topic.clone(), total),
+            Err(error) => missing.push(Failure::from(error).describe()),
+        }
+    }
+    (totals, missing)
+}
+
+/// Turns a failure or a timeout into an empty result with a notice.
+async fn within<T: Default>(
+    wait: Duration,
+    query: impl Future<Output = Result<(T, Vec<String>), Failure>>,
+) -> (T, Vec<String>) {
+    let notice = match timeout(wait, query).await {
+        Ok(Ok(found)) => return found,
+        Ok(Err(failure)) => failure.describe(),
+        Err(_) => format!(
+            "the brokers did not send all figures within {} s",
+            wait.as_secs()
+        ),
+    };
+    (T::default(), vec![notice])
 }
 
 /// The figures of topics that are sorted by name, in another order; and why some are missing after `wait`.
@@ -126,49 +266,31 @@ pub(crate) async fn topics<'t>(
     order: Order,
     wait: Duration,
 ) -> (Vec<TopicFigures<'t>>, Vec<String>) {
-    let end = Instant::now() + wait;
-    let late = || {
-        let seconds = wait.as_secs();
-        format!("the brokers did not send all figures within {seconds} s")
-    };
-    let of_topic = async |topic: &str| {
-        let total = match cx.admin.topic_stats(topic).await {
-            Ok(stats) => Total::of(&stats),
-            // The list contains names of clusters, which have no route.
-            Err(Error::TopicNotFound { .. } | Error::NoQueue { .. }) => {
-                return Ok((Total::default(), 0.0));
-            }
-            Err(error) => return Err(error),
-        };
-        Ok((total, incoming_rate(cx, topic).await?))
-    };
-    let (lags, answers) = tokio::join!(
-        timeout_at(end, lags(cx)),
-        cx.all(topics, |topic| timeout_at(end, of_topic(topic)))
+    let ((lags, mut missing), (totals, uncounted)) = tokio::join!(
+        within(wait, lags(cx, topics)),
+        within(wait, totals(cx, topics))
     );
-    let (lags, mut missing) = match lags {
-        Ok(Ok(found)) => found,
-        Ok(Err(failure)) => (BTreeMap::new(), vec![failure.describe()]),
-        Err(_) => (BTreeMap::new(), vec![late()]),
-    };
-    let mut list = Vec::new();
-    for (topic, answer) in topics.iter().zip(answers) {
-        let answer = match answer {
-            Ok(answer) => answer.map_err(|error| Failure::from(error).describe()),
-            Err(_) => Err(late()),
-        };
-        let (total, rate) = answer.map_err(|why| missing.push(why)).ok().unzip();
-        list.push(TopicFigures {
+    missing.extend(uncounted);
+    missing.dedup();
+    let mut list = Vec::from_iter(topics.iter().map(|topic| {
+        let total = totals.get(topic).copied();
+        let lags = || lags.get(topic).into_iter().flatten().copied();
+        TopicFigures {
             topic,
             total,
-            rate: rate.unwrap_or(0.0),
-            lag: lags.get(topic).copied().unwrap_or(0),
-        });
-    }
-    missing.dedup();
-    order.sort(&mut list, |one| {
-        let size = one.total.as_ref().map_or(-1, |total| total.messages);
-        (size, one.rate, one.lag)
+            rate: total.map_or(0.0, |total| total.rate),
+            lag: lags().map(|lag| lag.messages).fold(0, i64::max),
+            slowest: lags()
+                .max_by_key(|lag| (lag.waiting > 0, lag.time))
+                .unwrap_or_default(),
+        }
+    }));
+    order.sort(&mut list, |topic| {
+        (
+            topic.total.map_or(-1, |total| total.rank_by_size()),
+            topic.rate,
+            topic.lag,
+        )
     });
     (list, missing)
 }

@@ -6,10 +6,11 @@ use serde_json::json;
 
 use super::differences::compared;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, description, optional_cluster};
-use crate::columns::same;
+use super::{Noun, Verb, description, group_queues, optional_cluster};
+use crate::columns::{Column, same};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::commands::filter_deploy::attachments_table;
+use crate::commands::lag_columns::lag_details;
 use crate::commands::offsets;
 use crate::commands::progress::{ConsumerProgressArgs, progress};
 use crate::context::Context;
@@ -18,8 +19,8 @@ use crate::operations::groups::{GroupUpdate, delete_group, retry_policy};
 use crate::operations::offsets::{Moved, Reset};
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::filter_deploy::attachments_of;
+use crate::queries::lag::{self, GroupLag, Lag, Scope};
 use crate::queries::progress::group_stats;
-use crate::queries::ranking::group_lags;
 use crate::report::Report;
 use crate::target::Target;
 use crate::text;
@@ -80,6 +81,9 @@ pub(super) const NOUN: Noun = Noun {
             danger: None,
             run: &Run::of(async |cx, args: &PauseArgs| enable(cx, args, true).await),
         }),
+        Verb::Own(group_queues::SKIP),
+        Verb::Own(group_queues::MOVE),
+        Verb::Own(group_queues::MODE),
     ],
 };
 
@@ -245,6 +249,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     };
     Ok(
         settings::done(Kind::Group, &args.group, result, &done.brokers)
+            .found_nothing(done.warning.is_some() && !args.with_offsets)
             .with_warnings(done.warning)
             .missing(done.missing),
     )
@@ -255,8 +260,10 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let found = Kind::Group.existing(cx, group, &masters).await?;
+    let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     let of_group = ConsumerProgressArgs::of_group(group, cluster.as_deref());
-    let (members, filters, progress) = tokio::join!(
+    let (lags, members, filters, progress) = tokio::join!(
+        lag::read(cx, &holders, Scope::Group(group)),
         members(cx, group),
         filters(cx, group),
         progress(cx, &of_group)
@@ -264,9 +271,15 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     let offline = Report::new(json!([])).line("No member is connected.");
     let unread = Report::default().line("The group has no offsets yet.");
     let (members, progress) = (found_or(members, offline), found_or(progress, unread));
-    let state = state(group, &found.sets, &members, &progress);
+    // The progress reports the masters that do not answer.
+    let lag = lags
+        .ok()
+        .and_then(|(mut groups, _)| groups.pop())
+        .unwrap_or_default();
+    let state = state(group, &found.sets, &members, &lag);
     let filters = filters.unwrap_or_else(Report::failed);
     let parts = vec![
+        ("topics", topics(cx, &lag)),
         ("members", members),
         ("filters", filters),
         ("progress", progress),
@@ -275,7 +288,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     Ok(description(cx, json!({ "group": group }), state, settings, parts).missing(found.missing))
 }
 
-fn state(group: &str, sets: &[SetSettings], members: &Report, progress: &Report) -> String {
+fn state(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) -> String {
     let is_paused = |set: &&SetSettings| set.values.get("consumeEnable") == Some(&json!(false));
     let paused = Vec::from_iter(sets.iter().filter(is_paused).map(|set| set.broker.as_str()));
     let state = match members.json().as_array().map(Vec::len) {
@@ -285,11 +298,25 @@ fn state(group: &str, sets: &[SetSettings], members: &Report, progress: &Report)
         Some(0) => "is offline".to_owned(),
         Some(members) => format!("runs with {}", text::count(members, "member")),
     };
-    let lag = progress.json()["diffTotal"].as_i64();
-    let lag = lag
-        .map(|lag| format!(" Its lag is {lag}."))
-        .unwrap_or_default();
-    format!("Group {group} {state}.{lag}")
+    if lag.topics.is_empty() {
+        return format!("Group {group} {state}.");
+    }
+    format!("Group {group} {state}. {}", lag.total.sentence())
+}
+
+fn topics(cx: &Context, group: &GroupLag) -> Report {
+    let rows = Vec::from_iter(&group.topics);
+    let mut columns: Vec<Column<(&String, &Lag)>> = vec![
+        ("#Topic", "topic", |(topic, _)| same(topic.as_str())),
+        ("#Lag", "lag", |(_, lag)| same(lag.messages)),
+    ];
+    columns.extend(lag_details(true));
+    let table = Report::default().columns(&rows, &columns);
+    if cx.is_on_terminal() && !rows.is_empty() {
+        table
+    } else {
+        table.without_text()
+    }
 }
 
 fn found_or(outcome: Outcome, otherwise: Report) -> Report {
@@ -363,11 +390,14 @@ fn what_moved(args: &SeekArgs, topic: &str, moved: &Moved, before: &ConsumeStats
 
 async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
     let masters = Target::default().masters_or_all(cx).await?;
-    let (mut lags, missing) = group_lags(cx, &masters).await?;
-    lags.retain(|topic, groups| {
-        groups.contains_key(group) && !topic.starts_with(minimq_protocol::name::RETRY_PREFIX)
-    });
-    let problem = match &Vec::from_iter(lags.into_keys())[..] {
+    let (groups, missing) = lag::read(cx, &masters, Scope::Group(group)).await?;
+    let mut topics = Vec::from_iter(
+        groups
+            .into_iter()
+            .flat_map(|group| group.topics.into_keys()),
+    );
+    topics.retain(|topic| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
+    let problem = match &topics[..] {
         _ if !missing.is_empty() || cx.reach.unreached_count() > 0 => {
             "not all broker sets could be asked".to_owned()
         }

@@ -8,26 +8,31 @@ use serde_json::{Value, json};
 use super::differences::compared;
 use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, description, optional_cluster, positional, search};
-use crate::columns::{same, shown};
+use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::lag_columns::lag_details;
+use crate::commands::ranking;
 use crate::commands::retention::{PurgeTopicArgs, purge};
 use crate::commands::scaling;
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::risks::Caller;
 use crate::operations::topics::{TopicUpdate, delete_topic, permission};
 use crate::queries::by_set::{Kind, SetSettings};
-use crate::queries::ranking::{Total, group_lags};
+use crate::queries::lag::{self, GroupLag, Scope};
+use crate::queries::ranking::{SIZE_NOTE, Total};
 use crate::report::Report;
 use crate::target::{Target, cluster_or_only};
 use crate::text;
-use crate::values::{boolean, within};
+use crate::values::{boolean, choice, within};
 
 pub(super) const NOUN: Noun = Noun {
     name: "topic",
     synonyms: &["topics", "stream"],
     verbs: &[
         Verb::Alias("list", "topicList"),
+        Verb::Own(ranking::TOP),
         Verb::Own(CommandSpec {
             name: "topic describe",
             about: "Show a topic's settings, its size on each set, and its readers' lag",
@@ -38,14 +43,14 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Own(CommandSpec {
             name: "topic create",
             about: "Create a topic",
-            example: "topic create Orders --queues 4 --set reserve.time=30d",
+            example: "topic create Orders --queues 4 --retention 30d",
             danger: None,
             run: &Run::of(async |cx, args: &CreateArgs| create(cx, &args.topic).await),
         }),
         Verb::Own(CommandSpec {
             name: "topic alter",
             about: "Change a topic's queues (partitions) or settings, and keep the rest",
-            example: "topic alter Orders --set dedup.window=120",
+            example: "topic alter Orders --set dedup.window=2m",
             danger: None,
             run: &Run::of(alter),
         }),
@@ -61,6 +66,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("consume", "consume"),
         Verb::Alias("tail", "tail"),
         Verb::Own(search::SEARCH),
+        Verb::Alias("trace", "queryMsgTraceById"),
         Verb::Own(CommandSpec {
             name: "topic purge",
             about: "Remove a topic's messages, and keep its groups and offsets",
@@ -88,7 +94,10 @@ struct TopicArgs {
     /// Queues on each broker set; a new topic has 8
     #[arg(long, alias = "partitions", value_parser = within(1..=MAX_QUEUES))]
     queues: Option<i32>,
-    /// KEY=VALUE, such as reserve.time=30d, dedup.window=120, send.rate=5000, message.type=FIFO or perm=4; may be repeated
+    /// How long messages are kept: 36h, 30d or 52w; short for --set reserve.time=TIME
+    #[arg(long)]
+    retention: Option<String>,
+    /// KEY=VALUE, such as dedup.window=2m, send.rate=5000, message.type=FIFO or perm=read-only; may be repeated
     #[arg(long)]
     set: Vec<Setting>,
     #[command(flatten)]
@@ -131,6 +140,7 @@ struct PurgeArgs {
 impl TopicArgs {
     fn changes(&self, unset: &[String]) -> Result<Changes, Failure> {
         Changes::new(&self.set, unset)?
+            .with(settings::RESERVE_TIME, self.retention.as_ref())?
             .with("readQueueNums", self.queues)?
             .with("writeQueueNums", self.queues)
     }
@@ -180,7 +190,9 @@ async fn patch(
 ) -> Outcome {
     update.read_queues = changes.take("readQueueNums", within(0..=MAX_QUEUES))?;
     update.write_queues = changes.take("writeQueueNums", within(0..=MAX_QUEUES))?;
-    update.perm = changes.take("perm", permission)?;
+    update.perm = changes.take("perm", |text| {
+        permission(text).or_else(|_| choice(text, dialect::PERMISSIONS))
+    })?;
     update.order = changes.take("order", boolean)?;
     let update = TopicUpdate {
         caller: Caller::Verb,
@@ -204,6 +216,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     };
     Ok(
         settings::done(Kind::Topic, &args.topic, result, &done.brokers)
+            .found_nothing(done.warning.is_some())
             .with_warnings(done.warning)
             .missing(done.missing),
     )
@@ -252,13 +265,11 @@ fn state(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) ->
 }
 
 async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
-    let answers = cx
-        .all(sets, |set| cx.admin.topic_stats_at(&set.addr, topic))
-        .await;
+    let answers = cx.all(sets, |set| Total::at(cx, &set.addr, topic)).await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {
         match answer {
-            Ok(stats) => rows.push((set, Total::of(&stats))),
+            Ok(total) => rows.push((set, total)),
             Err(error) => missing.push(cx.reach.describe(&set.addr, &error.into())),
         }
     }
@@ -266,30 +277,44 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
         let readable = set.values.get("readQueueNums").and_then(Value::as_i64);
         readable.is_some_and(|readable| readable > total.queues as i64)
     });
+    let heading = if dialect::is_plain() {
+        "The column Queues"
+    } else {
+        "#Queues"
+    };
     let notice = leaves_some_out
-        .then(|| "#Queues leaves out empty queues that take no new messages.".to_owned());
+        .then(|| format!("{heading} leaves out empty queues that take no new messages."));
+    let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().missing(missing).columns(
         &rows,
         &[
             ("#Broker", "broker", |(set, _)| same(&*set.broker)),
             ("#Queues", "queues", |(_, total)| same(total.queues)),
             ("#Messages", "messages", |(_, total)| same(total.messages)),
+            (on_terminal("#Size"), "estimatedBytes", |(_, total)| {
+                shown(total.bytes, total.size_text())
+            }),
+            ("", "estimatedRemovedBytes", |(_, total)| {
+                same(total.purged_bytes)
+            }),
             ("#Last Updated", "lastUpdated", |(_, total)| {
                 shown(total.last_ms, text::time(total.last_ms))
             }),
         ],
     );
-    table.lines(notice)
+    table
+        .lines(notice)
+        .lines(cx.is_on_terminal().then(|| SIZE_NOTE.to_owned()))
 }
 
 async fn readers(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
-    let (mut lags, missing) = group_lags(cx, masters).await?;
-    let groups = Vec::from_iter(lags.remove(topic).unwrap_or_default());
-    Ok(Report::default().missing(missing).columns(
-        &groups,
-        &[
-            ("#Group", "group", |(group, _)| same(&**group)),
-            ("#Lag", "lag", |(_, lag)| same(*lag)),
-        ],
-    ))
+    let (groups, missing) = lag::read(cx, masters, Scope::Topic(topic)).await?;
+    let mut columns: Vec<Column<GroupLag>> = vec![
+        ("#Group", "group", |group| same(&*group.group)),
+        ("#Lag", "lag", |group| same(group.total.messages)),
+    ];
+    columns.extend(lag_details(cx.is_on_terminal()));
+    Ok(Report::default()
+        .missing(missing)
+        .columns(&groups, &columns))
 }

@@ -10,27 +10,31 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::name;
 
-use super::{Blocker, Finding, Master, Severity, finding, group_settings};
+use super::{Blocker, Finding, Limits, Master, Severity, finding, group_settings};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters;
+use crate::queries::lag::{self, GroupLag, Scope, Trend};
 use crate::queries::one_queue::{first_unfinished, message_at, named};
-use crate::queries::progress::{GroupProgress, all_groups, subscribed_lag};
+use crate::queries::progress::{GroupProgress, with_members};
 use crate::text;
 
 /// Limit of the groups whose members are asked for their queues. That takes a request to every member.
 const MAX_ASKED: usize = 200;
 
-/// Finds groups without consumers, client ids that are used twice, queues without an owner, members that are
+/// Finds groups that stay behind or have no consumers, client ids that are used twice, queues without an owner, members that are
 /// stuck, and dead letters.
 pub(super) async fn examine(
     cx: &Context,
     masters: &[Master<'_>],
-    stuck: Duration,
+    limits: Limits,
     found: &mut Vec<Finding>,
 ) -> Result<Vec<String>, Failure> {
-    let (groups, mut missing) = all_groups(cx).await?;
+    let [stuck, late] = [limits.stuck, limits.late].map(Duration::from_secs);
+    let addrs = Vec::from_iter(masters.iter().map(|master| master.place.addr.clone()));
+    let (lags, mut missing) = lag::read(cx, &addrs, Scope::All).await?;
+    let groups = with_members(cx, &lags, &mut missing).await;
     let (dead, uncounted) = dead_letters::counts(cx).await?;
     missing.extend(uncounted);
     found.extend(dead.iter().map(|(group, count)| {
@@ -52,42 +56,72 @@ pub(super) async fn examine(
                 .any(|master| text.contains(&master.place.addr))
         })
         .collect();
-    let stopped = Vec::from_iter(
-        groups
-            .iter()
-            .filter(|group| group.clients.is_empty() && group.diff > 0),
-    );
-    let lags = cx.all(&stopped, async |group| {
-        let mut lag = 0;
-        for master in masters {
-            lag += subscribed_lag(cx, &master.place.addr, &group.group).await?;
-        }
-        Some(lag)
-    });
-    for (group, lag) in stopped.iter().zip(lags.await) {
-        let lag = lag.unwrap_or(group.diff);
-        if lag > 0 {
-            found.push(
-                finding(
-                    Severity::Warning,
-                    "group without consumers",
-                    format!(
-                        "group {}: {}",
-                        group.group,
-                        text::count_as(lag, "message waits", "messages wait")
-                    ),
-                    "no member is connected to any master",
-                    "start a consumer, or delete the group with `mqadmin group delete GROUP`",
-                )
-                .of_group(&group.group),
-            );
-        }
-    }
+    found.extend(lags.iter().filter_map(|group| lagging(group, late)));
     receiving(cx, &groups, found).await;
     group_settings::examine(masters, &groups, found);
     duplicates(cx, masters, &groups, found).await;
     members(cx, &groups, stuck, found).await;
     Ok(missing)
+}
+
+/// At most one finding about a group's lag.
+fn lagging(group: &GroupLag, late: Duration) -> Option<Finding> {
+    let found = if group.members.is_empty() {
+        without_consumers(group)
+    } else {
+        stays_behind(group, late)
+    };
+    Some(found?.of_group(&group.group))
+}
+
+fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding> {
+    let count = text::count_as(total.waiting, "message waits", "messages wait");
+    let mut reason = "no member is connected to any master".to_owned();
+    if total.time >= Some(lag::LATE_AFTER) {
+        reason += &format!(", and the oldest message has waited {}", total.time_text());
+    }
+    if total.has_deployed_filter {
+        reason += "; the group's filter has not seen these messages yet, and may drop them";
+    }
+    (total.waiting > 0).then(|| {
+        finding(
+            Severity::Warning,
+            "group without consumers",
+            format!("group {group}: {count}"),
+            reason,
+            "start a consumer, or delete the group with `mqadmin group delete GROUP`",
+        )
+    })
+}
+
+fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
+    let (topic, lag) = group.latest_topic(late)?;
+    let name = text::quoted(&group.group);
+    let reason = match lag.rates_text() {
+        _ if group.is_paused => "the group is paused".to_owned(),
+        Some(rates) => format!("each second, {rates}"),
+        None => "the members do not finish the messages in time".to_owned(),
+    };
+    let remedy = match lag.trend() {
+        _ if group.is_paused => format!("`mqadmin group resume {name}`"),
+        Some(Trend::Shrinking) => "wait, or add members to catch up sooner".to_owned(),
+        _ => format!(
+            "add members or speed up their handler; `mqadmin group describe {name}` shows whether a single queue is stuck"
+        ),
+    };
+    let what = format!(
+        "group {}: a lag of {} in {topic}, whose oldest message has waited {}",
+        group.group,
+        lag.messages,
+        lag.time_text()
+    );
+    Some(finding(
+        Severity::Warning,
+        "group stays behind",
+        what,
+        reason,
+        remedy,
+    ))
 }
 
 /// Client ids for which a broker has two connections of the same group.
@@ -401,7 +435,7 @@ async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -
     let message = message.as_ref();
     let [quoted_group, topic, broker] = [group, &queue.topic, &queue.broker_name].map(text::quoted);
     let command = format!(
-        "mqadmin skipMessage -g {quoted_group} -t {topic} -b {broker} -i {} --offset {offset} --dead-letter",
+        "mqadmin group skip {quoted_group} -t {topic} -b {broker} --queue {} --offset {offset} --dead-letter",
         queue.queue_id
     );
     let keys = message.into_iter().flat_map(Delivery::keys);

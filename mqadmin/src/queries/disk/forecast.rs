@@ -1,0 +1,109 @@
+//! How long a broker's free space lasts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
+
+use crate::context::Context;
+use crate::text;
+
+/// A member that hangs must not hold up a list of topics.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Forecast {
+    pub(crate) log_bytes: u64,
+    /// Until the disk reaches its limit.
+    pub(crate) room_bytes: u64,
+    pub(crate) bytes_per_second: u64,
+    retention_hours: u64,
+    deletes_early: bool,
+}
+
+impl Forecast {
+    /// From a broker's runtime table. `None` if the broker does not report what it takes.
+    pub(crate) fn of(runtime: &BTreeMap<String, String>) -> Option<Self> {
+        let number = |key: &str| runtime.get(key)?.parse::<u64>().ok();
+        Some(Self {
+            log_bytes: number("commitLogMaxOffset")?
+                .saturating_sub(number("commitLogMinOffset").unwrap_or(0)),
+            room_bytes: number(DISK_ROOM)?,
+            bytes_per_second: number(LOG_RATE)?,
+            retention_hours: number(LOG_HOURS)?,
+            deletes_early: runtime.get(DELETES_EARLY)? == "true",
+        })
+    }
+
+    /// `None` if the log stops growing in time, because its old files expire.
+    pub(crate) fn lasts(&self) -> Option<Duration> {
+        let final_bytes = self
+            .bytes_per_second
+            .saturating_mul(self.retention_hours.saturating_mul(3600));
+        let fills =
+            self.room_bytes == 0 || final_bytes > self.log_bytes.saturating_add(self.room_bytes);
+        fills.then(|| Duration::from_secs(self.room_bytes / self.bytes_per_second.max(1)))
+    }
+
+    pub(crate) fn lasts_text(&self) -> String {
+        match self.lasts() {
+            _ if self.room_bytes == 0 => "used up".to_owned(),
+            Some(time) => format!("about {}", text::span(time)),
+            None => "enough".to_owned(),
+        }
+    }
+
+    pub(crate) fn sentence(&self) -> String {
+        let [log, room, rate] =
+            [self.log_bytes, self.room_bytes, self.bytes_per_second].map(text::size);
+        let consequence = if self.deletes_early {
+            "the oldest messages are deleted early"
+        } else {
+            "sends are refused"
+        };
+        if self.room_bytes == 0 {
+            return format!("The log takes {log}. The disk is at its limit, so {consequence}.");
+        }
+        let outlook = match self.lasts() {
+            Some(_) => format!("{}; then {consequence}", self.lasts_text()),
+            None => format!(
+                "indefinitely, because messages expire after {}",
+                text::hours(self.retention_hours as i64)
+            ),
+        };
+        format!(
+            "The log takes {log}, with room for {room} more. At {rate}/s, the free space lasts {outlook}."
+        )
+    }
+}
+
+pub(crate) struct SetForecast {
+    pub(crate) set: String,
+    pub(crate) forecast: Forecast,
+}
+
+/// For each set, the member with the least room among those that report it.
+pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
+    let members = cx.places(None).await.unwrap_or_default();
+    let answers = cx
+        .all(&members, |member| async move {
+            let runtime =
+                tokio::time::timeout(TIMEOUT, cx.admin.broker_runtime(&member.addr)).await;
+            Forecast::of(&runtime.ok()?.ok()?)
+        })
+        .await;
+    let mut sets: BTreeMap<String, Forecast> = BTreeMap::new();
+    for (member, forecast) in members.into_iter().zip(answers) {
+        let Some(forecast) = forecast else { continue };
+        let tightest = sets.entry(member.broker).or_insert(forecast);
+        // Only the master counts the sends of the last minute.
+        let rate = tightest.bytes_per_second.max(forecast.bytes_per_second);
+        if forecast.room_bytes < tightest.room_bytes {
+            *tightest = forecast;
+        }
+        tightest.bytes_per_second = rate;
+    }
+    sets.into_iter()
+        .map(|(set, forecast)| SetForecast { set, forecast })
+        .collect()
+}

@@ -1,0 +1,114 @@
+//! The lag of groups as a count and as a time, with one request to each master.
+
+mod fallback;
+mod summary;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use minimq_protocol::internal::lag::{GroupReport, LagQuery};
+use minimq_protocol::name;
+
+use super::answers::may_be_unknown;
+use crate::context::Context;
+use crate::failure::Failure;
+
+pub(crate) use summary::{Lag, Trend};
+
+/// How long a group's oldest message may wait before health warns.
+pub(crate) const LATE_AFTER: Duration = Duration::from_secs(60);
+
+/// Whether to show a group. Every broker has some groups of its own, which are not shown.
+pub(crate) fn is_shown(group: &str) -> bool {
+    !name::is_system_group(group)
+        && !["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP"].contains(&group)
+        && !group.starts_with("CID_ONS")
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Scope<'s> {
+    All,
+    Group(&'s str),
+    /// The groups that read this topic, without their other topics.
+    Topic(&'s str),
+}
+
+/// A group at all masters.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GroupLag {
+    pub(crate) group: String,
+    /// At one master or more.
+    pub(crate) is_paused: bool,
+    /// Client ids.
+    pub(crate) members: BTreeSet<String>,
+    pub(super) masters_with_members: Vec<String>,
+    pub(crate) topics: BTreeMap<String, Lag>,
+    pub(crate) total: Lag,
+}
+
+impl GroupLag {
+    pub(crate) fn state(&self) -> &'static str {
+        match self.members.len() {
+            _ if self.is_paused => "paused",
+            0 => "offline",
+            _ => "running",
+        }
+    }
+
+    pub(crate) fn is_late(&self, limit: Duration) -> bool {
+        self.latest_topic(limit).is_some()
+    }
+
+    /// Of the topics in which the group stays behind, the one whose oldest message has waited longest.
+    pub(crate) fn latest_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
+        let late = self.topics.iter().filter(|(_, lag)| lag.is_late(limit));
+        late.max_by_key(|(_, lag)| lag.time)
+    }
+
+    fn add(&mut self, master: &str, report: GroupReport) {
+        if !report.members.is_empty() {
+            self.masters_with_members.push(master.to_owned());
+        }
+        self.is_paused |= report.is_paused;
+        self.members.extend(report.members);
+        for (topic, part) in report.topics {
+            self.total.add(&part);
+            self.topics.entry(topic).or_default().add(&part);
+        }
+    }
+}
+
+/// The groups that the user may see, sorted by name, and the errors of masters that did not answer.
+pub(crate) async fn read(
+    cx: &Context,
+    masters: &[String],
+    scope: Scope<'_>,
+) -> Result<(Vec<GroupLag>, Vec<String>), Failure> {
+    let mut query = LagQuery::default();
+    match scope {
+        Scope::All => {}
+        Scope::Group(group) => query.group = Some(group.to_owned()),
+        Scope::Topic(topic) => query.topic = Some(topic.to_owned()),
+    }
+    let query = &query;
+    let (reports, missing) = cx
+        .each(masters, |addr| async move {
+            match cx.admin.group_lags(addr, query).await {
+                Err(error) if may_be_unknown(&error) => fallback::report(cx, addr, query).await,
+                answer => answer,
+            }
+        })
+        .await?;
+    let mut groups: BTreeMap<String, GroupLag> = BTreeMap::new();
+    for (master, report) in reports {
+        for (group, report) in report.groups {
+            if query.group.is_some() || is_shown(&group) {
+                groups.entry(group).or_default().add(master, report);
+            }
+        }
+    }
+    let named = groups
+        .into_iter()
+        .map(|(group, lag)| GroupLag { group, ..lag });
+    Ok((named.collect(), missing))
+}

@@ -1,0 +1,171 @@
+//! Adds up the lag of several topics or broker sets, judges it, and puts it into words.
+
+use std::time::Duration;
+
+use minimq_protocol::internal::lag::TopicLag;
+
+use crate::text;
+
+/// Consumers commit every 5 s, so a lag that is younger than this rises and falls without meaning.
+const COMMIT_NOISE: Duration = Duration::from_secs(10);
+/// Rates that differ by less than this fraction count as equal.
+const RATE_NOISE: f64 = 0.05;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trend {
+    Growing,
+    Steady,
+    Shrinking,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Lag {
+    /// Messages that are not consumed.
+    pub(crate) messages: i64,
+    /// The same, without topics that the group has left, or in which its filter drops all of them.
+    pub(crate) waiting: i64,
+    /// The age of the oldest waiting message. `None` if it is not known.
+    pub(crate) time: Option<Duration>,
+    /// Messages that arrive per second. `None` if it is not known yet.
+    pub(crate) in_rate: Option<f64>,
+    /// Messages that are finished or dropped per second.
+    pub(crate) out_rate: f64,
+    /// Messages that members fetch per second.
+    pub(crate) delivery_rate: f64,
+    pub(crate) queues: usize,
+    /// Whether a deployed filter may yet drop some of the waiting messages.
+    pub(crate) has_deployed_filter: bool,
+    /// Messages per second by which `waiting` grows.
+    growth: f64,
+    /// Whether messages wait in a part whose rates are not known yet.
+    lacks_rates: bool,
+}
+
+impl Lag {
+    pub(super) fn add(&mut self, part: &TopicLag) {
+        self.messages = self.messages.saturating_add(part.messages);
+        self.queues += usize::try_from(part.queues).unwrap_or(0);
+        self.delivery_rate += part.delivery_rate;
+        self.out_rate += part.flow.map_or(part.delivery_rate, |flow| flow.out_rate);
+        if let Some(flow) = part.flow.filter(|_| !part.is_unsubscribed) {
+            *self.in_rate.get_or_insert(0.0) += flow.in_rate;
+        }
+        if part.messages > 0 && !part.is_unsubscribed && part.time_ms != Some(0) {
+            self.waiting = self.waiting.saturating_add(part.messages);
+            self.has_deployed_filter |= part.has_deployed_filter;
+            self.growth += part.flow.map_or(0.0, |flow| flow.in_rate - flow.out_rate);
+            self.lacks_rates |= part.flow.is_none();
+            let time = part
+                .time_ms
+                .map(|ms| Duration::from_millis(ms.unsigned_abs()));
+            self.time = self.time.filter(|time| !time.is_zero()).max(time);
+        } else if self.waiting == 0 {
+            self.time = Some(Duration::ZERO);
+        }
+    }
+
+    /// `None` if nothing waits, or the rates are not known yet.
+    pub(crate) fn trend(&self) -> Option<Trend> {
+        if self.waiting == 0 || self.lacks_rates {
+            return None;
+        }
+        let is_noise = self.time.is_some_and(|time| time < COMMIT_NOISE)
+            || self.growth.abs() <= RATE_NOISE * self.out_rate;
+        Some(if is_noise {
+            Trend::Steady
+        } else if self.growth > 0.0 {
+            Trend::Growing
+        } else {
+            Trend::Shrinking
+        })
+    }
+
+    /// Whether the oldest message has waited for `limit`, and the group will not catch up within that time either.
+    pub(crate) fn is_late(&self, limit: Duration) -> bool {
+        let catches_up = -self.growth * limit.as_secs_f64() >= self.waiting as f64;
+        self.time.is_some_and(|time| time >= limit) && !catches_up
+    }
+
+    pub(crate) fn time_ms(&self) -> Option<u64> {
+        match self.waiting {
+            0 => Some(0),
+            _ => self.time.map(|time| time.as_millis() as u64),
+        }
+    }
+
+    pub(crate) fn time_text(&self) -> String {
+        match self.waiting {
+            0 => "-".to_owned(),
+            _ => self.time.map_or("?".to_owned(), text::span),
+        }
+    }
+
+    pub(crate) fn trend_text(&self) -> &'static str {
+        match self.trend() {
+            Some(Trend::Growing) => "growing",
+            Some(Trend::Steady) => "steady",
+            Some(Trend::Shrinking) => "shrinking",
+            None => "",
+        }
+    }
+
+    pub(crate) fn in_text(&self) -> String {
+        self.in_rate
+            .map_or("-".to_owned(), |rate| format!("{rate:.1}"))
+    }
+
+    pub(crate) fn out_text(&self) -> String {
+        format!("{:.1}", self.out_rate)
+    }
+
+    /// Follows a sentence about the group.
+    pub(crate) fn sentence(&self) -> String {
+        let mut text = format!("Its lag is {}.", self.messages);
+        if self.waiting == 0 && self.messages > 0 {
+            text += " None of these messages waits: the group's subscription or filter drops them.";
+        } else if self.waiting > 0 && self.time.is_some() {
+            text += &format!(" The oldest message has waited {}.", self.time_text());
+        }
+        if let Some(rates) = self.rates_text() {
+            text += &format!(" Each second, {rates}.");
+        }
+        text
+    }
+
+    /// `40.0 messages come in and 2.0 go out: the lag is growing`.
+    pub(crate) fn rates_text(&self) -> Option<String> {
+        let rates = format!(
+            "{:.1} messages come in and {:.1} go out",
+            self.in_rate?, self.out_rate
+        );
+        Some(match self.trend() {
+            Some(_) => format!("{rates}: the lag is {}", self.trend_text()),
+            None => rates,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::internal::lag::Flow;
+
+    use super::*;
+
+    #[test]
+    fn a_group_is_late_unless_its_messages_are_young_or_it_catches_up_soon() {
+        let judged = |time_ms, in_rate, out_rate| {
+            let (mut part, mut flow, mut lag) =
+                (TopicLag::default(), Flow::default(), Lag::default());
+            (flow.in_rate, flow.out_rate) = (in_rate, out_rate);
+            (part.messages, part.time_ms, part.flow) = (1000, Some(time_ms), Some(flow));
+            lag.add(&part);
+            (lag.trend_text(), lag.is_late(Duration::from_secs(60)))
+        };
+        assert_eq!(judged(70_000, 40.0, 2.0), ("growing", true));
+        assert_eq!(judged(70_000, 40.0, 41.0), ("steady", true));
+        assert_eq!(judged(70_000, 0.0, 2.0), ("shrinking", true));
+        assert_eq!(judged(70_000, 0.0, 200.0), ("shrinking", false));
+        assert_eq!(judged(4_000, 250.0, 200.0), ("steady", false));
+        assert_eq!(judged(0, 40.0, 0.0), ("", false));
+    }
+}

@@ -1,0 +1,94 @@
+//! What fills the disk: the bytes of topics, how long the free space lasts, and when a purge frees space.
+
+use minimq_common::clock::Clock;
+use minimq_common::temporary::TemporaryFolder;
+use serde_json::Value;
+
+use super::backup::{plain, start};
+use super::support::{Lab, runtime};
+use super::terminal::on_terminal;
+
+fn produce(lab: &Lab, topic: &str, count: usize, bytes: usize) {
+    let body = format!("{} ", "x".repeat(bytes));
+    lab.ok(&format!("topic produce {topic} {}", body.repeat(count)));
+}
+
+fn top(lab: &Lab) -> Value {
+    serde_json::from_str(&lab.ok("topic top --json")).unwrap()
+}
+
+/// The words on a terminal, however its lines are wrapped.
+fn shown(lab: &Lab, line: &str) -> String {
+    let text = on_terminal(lab.name_server(), line, "", true).1;
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+#[test]
+fn the_largest_topic_is_found_also_after_a_restart_and_a_purge() {
+    let data = TemporaryFolder::new().unwrap();
+    let lab = start(plain(), data.path());
+    for (topic, count, bytes) in [("Clicks", 50, 1), ("Pictures", 30, 3000)] {
+        lab.topic(topic, 2);
+        produce(&lab, topic, count, bytes);
+        lab.stored(topic, count as i64);
+    }
+    let bytes = top(&lab)["topics"][0]["estimatedBytes"].as_i64().unwrap();
+    assert!((90_000..100_000).contains(&bytes), "{bytes}");
+
+    runtime().block_on(lab.cluster.stop());
+    let lab = start(plain(), data.path());
+    assert_eq!(top(&lab)["topics"][0]["estimatedBytes"], bytes);
+    for line in [
+        "topic top",
+        "topic list --sort size",
+        "topic describe Pictures",
+    ] {
+        let text = shown(&lab, line);
+        let first = text.split("Clicks").next().unwrap();
+        assert!(
+            first.contains("Pictures") && first.contains("KiB") && text.contains("estimates"),
+            "{text}"
+        );
+    }
+    let piped = lab.ok("topic list --sort size");
+    assert!(piped.find("Clicks") < piped.find("Pictures"), "{piped}");
+
+    let purged = shown(&lab, "topic purge Pictures --yes");
+    assert!(
+        purged.contains("disk space comes back") && purged.contains("3 days after"),
+        "{purged}"
+    );
+    produce(&lab, "Pictures", 1, 1);
+    lab.stored("Pictures", 31);
+    let pictures = top(&lab)["topics"][0].clone();
+    assert_eq!(pictures["estimatedRemovedBytes"], bytes);
+    assert!(
+        (1..400).contains(&pictures["estimatedBytes"].as_i64().unwrap()),
+        "{pictures}"
+    );
+    let back_ms = lab.json("purgeTopic -t Clicks")["spaceBackAfter"]
+        .as_i64()
+        .unwrap();
+    assert_eq!((back_ms - Clock::system().now_ms()) / 3_600_000, 71);
+}
+
+#[test]
+fn the_free_space_runs_out_only_if_the_log_outgrows_it_before_it_expires() {
+    let keys = [
+        ("fileReservedTime", "1"),
+        ("cleanFileForciblyEnable", "false"),
+        ("diskSpaceWarningLevelRatio", "100"),
+    ];
+    let lab = Lab::start(&keys, 1);
+    lab.topic("T", 1);
+    produce(&lab, "T", 200, 3000);
+    assert!(lab.ok("topic top").contains("lasts indefinitely"));
+    lab.ok("updateBrokerConfig -b broker-a -k fileReservedTime -v 1000000");
+    assert!(lab.ok("topic top").contains("; then sends are refused"));
+    let disk = top(&lab)["disks"][0].clone();
+    let number = |name: &str| disk[name].as_u64().unwrap();
+    assert_eq!(
+        number("lastsSeconds"),
+        number("roomBytes") / number("bytesPerSecond")
+    );
+}
