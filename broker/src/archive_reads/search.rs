@@ -96,6 +96,15 @@ impl ArchiveReads {
     pub(crate) fn with_key(
         &self,
         name: &str,
+        query: KeyQuery<'_>,
+    ) -> Result<Vec<Bytes>, StoreError> {
+        self.with_key_within(KEY_PATIENCE, name, query)
+    }
+
+    pub(crate) fn with_key_within(
+        &self,
+        timeout: Duration,
+        name: &str,
         mut query: KeyQuery<'_>,
     ) -> Result<Vec<Bytes>, StoreError> {
         if query.max == 0 || !self.has_below(name, query.log.end) {
@@ -103,7 +112,7 @@ impl ArchiveReads {
         }
         query.log.start = query.log.start.max(self.floors.below(name));
         let segments = &self.archived.segments(name);
-        self.wait(KEY_PATIENCE, async {
+        self.wait(timeout, async {
             self.reader()?
                 .with_key(Topic { name, segments }, &query)
                 .await

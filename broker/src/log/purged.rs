@@ -36,23 +36,27 @@ impl Log {
     /// transactional message gets is that of a record in an internal queue. While that record waits, only a deletion ends it.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
-        let offset = message.queue_offset();
         let at = message.physical_offset();
+        let Some(has_waited) = self.has_waited(message) else {
+            return internal::is_topic_deleted(&self.store, message.topic(), PhysicalOffset(at))
+                || is_below_floor(&self.store, message);
+        };
+        let topic = message.properties().get(property::REAL_TOPIC);
+        is_topic_deleted(message, &self.store)
+            || topic.is_some_and(|topic| has_waited && at < tables.floors.below(topic))
+    }
 
-        let has_waited = match message.topic() {
+    /// Whether the wait of a timed, delayed or half message is over. `None` for other records.
+    pub(crate) fn has_waited(&self, message: &MessageView) -> Option<bool> {
+        let (tables, offset) = (self.tables(), message.queue_offset());
+        Some(match message.topic() {
             name::SCHEDULE_TOPIC => {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }
             name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
             name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
-            topic => {
-                return internal::is_topic_deleted(&self.store, topic, PhysicalOffset(at))
-                    || is_below_floor(&self.store, message);
-            }
-        };
-        let topic = message.properties().get(property::REAL_TOPIC);
-        is_topic_deleted(message, &self.store)
-            || topic.is_some_and(|topic| has_waited && at < tables.floors.below(topic))
+            _ => return None,
+        })
     }
 }
 

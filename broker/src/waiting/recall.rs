@@ -201,8 +201,13 @@ impl Waiting {
             return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
         }
         let reader = self.store.reader();
-        let mut offsets =
-            minimq_store::internal::offsets_with_key(&self.store, topic, key, MOST_WITH_KEY + 1)?;
+        let mut offsets = minimq_store::internal::offsets_with_key(
+            &self.store,
+            topic,
+            key,
+            0..=i64::MAX,
+            MOST_WITH_KEY + 1,
+        )?;
         if offsets.len() > MOST_WITH_KEY {
             return Err(Refusal::error(format!(
                 "more than {MOST_WITH_KEY} messages have this key or id: list the timed messages without a key, and give \

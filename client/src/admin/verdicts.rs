@@ -71,7 +71,7 @@ impl Admin {
             .map(Some)
     }
 
-    async fn try_filter(
+    pub(super) async fn try_filter(
         &self,
         addr: &str,
         attachment: &FilterAttachment,

@@ -224,6 +224,11 @@ impl Retries {
         Ok(Letters::of(self, group)?.open(&(0..i64::MAX)))
     }
 
+    /// See [`is_open`].
+    pub(crate) fn is_open_letter(&self, group: &str, offset: i64) -> Result<bool, Refusal> {
+        is_open(self, group, offset)
+    }
+
     /// Refuses a replay that the running members of a group would not get.
     fn check_members(&self, group: &str) -> Result<(), Refusal> {
         let Some(running) = self.clients.group(group) else {

@@ -42,6 +42,7 @@ fn may_read_archive(broker: &Broker, command: &Command) -> bool {
         | request::GET_EARLIEST_MSG_STORETIME
         | request::INVOKE_BROKER_TO_RESET_OFFSET
         | request::MOVE_QUEUE_OFFSET
+        | request::LOCATE_MESSAGES
         | request::QUERY_MESSAGE => is_archived(field("topic")),
         request::GET_DEAD_LETTERS | request::HANDLE_DEAD_LETTERS => {
             is_archived(&name::dlq_topic(field("group")))

@@ -1,8 +1,11 @@
-//! Finding stored messages: by key (12), by offset in the log (33), by queue entry (321) (`QueryMessageProcessor` of
+//! Finding stored messages: by key (12, 31009), by offset in the log (33), by queue entry (321) (`QueryMessageProcessor` of
 //! RocketMQ 4.9.8).
 
 mod consume_queue;
+mod locate;
 mod message;
+mod states;
 
 pub(crate) use consume_queue::consume_queue;
+pub(crate) use locate::locate;
 pub(crate) use message::{by_key, view};

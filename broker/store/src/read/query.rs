@@ -1,6 +1,8 @@
 //! Finds messages by key (`IndexFile` of RocketMQ 4.9.8): the index returns the offsets of records with the key's hash,
 //! and the log contains the records.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
 
@@ -46,9 +48,11 @@ impl Reader {
         &self,
         topic: &str,
         key: &str,
+        store_times: RangeInclusive<i64>,
         max: usize,
     ) -> Result<Vec<i64>, StoreError> {
-        let found = self.index.query(topic, key, max, 0, i64::MAX)?;
+        let (begin, end) = store_times.into_inner();
+        let found = self.index.query(topic, key, max, begin, end)?;
         Ok(found.physical_offsets)
     }
 

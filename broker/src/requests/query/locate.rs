@@ -1,0 +1,251 @@
+//! Finds the messages with a key in all topics that the caller may read, and among those that wait: code 31009.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_archive::KeyQuery;
+use minimq_common::acl::internal::{Level, Rights, is_topic_of_group};
+use minimq_protocol::internal::locate::{
+    FailedDelivery, LocateQuery, Location, Locations, Stage, original_of,
+};
+use minimq_protocol::{Command, MessageView, name};
+use minimq_store::ReadError;
+use minimq_store::internal::offsets_with_key;
+use tokio::time::Instant;
+
+use crate::base::Refusal;
+use crate::log::records::message_at;
+use crate::services::Broker;
+
+use super::super::context::{Handled, success};
+use super::states::{RecordState, WAITING_TOPICS, group_states};
+
+/// Maximum number of records that one request reads from the log.
+const MAX_CANDIDATES: usize = 4096;
+/// With these limits, an answer fits into a frame.
+const MAX_RECORD_BYTES: usize = 8 << 20;
+const MAX_GROUP_STATES: usize = 10_000;
+/// How long a search waits until the index has the messages that were stored before it.
+const INDEX_WAIT: Duration = Duration::from_millis(500);
+/// Each topic costs a lookup in each index file, which is slow if the files are not cached.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
+/// A search of all topics holds an ordinary turn, so it must not wait long for the archive.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1);
+const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
+/// The index rounds times down by up to this.
+const INDEX_RESOLUTION_MS: i64 = 1000;
+
+pub(crate) fn locate(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let query = LocateQuery::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let mut search = Search {
+        broker,
+        rights,
+        topic: request.ext.get("topic"),
+        query: &query,
+        answer: Locations::default(),
+        record_bytes: 0,
+        group_states: 0,
+    };
+    let topics = search.topics();
+    let log_start = search.in_log(&topics)?;
+    search.in_archive(&topics, log_start)?;
+    Ok(success(request).with_body(search.answer.to_wire()))
+}
+
+struct Search<'s> {
+    broker: &'s Broker,
+    rights: &'s Rights,
+    topic: Option<&'s str>,
+    query: &'s LocateQuery,
+    answer: Locations,
+    record_bytes: usize,
+    group_states: usize,
+}
+
+impl Search<'_> {
+    fn may_read(&self, topic: &str) -> bool {
+        self.rights.allows([Level::Read.on_topic(topic)])
+    }
+
+    /// The topics to look into. Those of groups and of waiting messages mix topics, so [`Self::add`] checks each record.
+    fn topics(&self) -> Vec<String> {
+        let mut others = self.broker.topics.names_where(|_| true);
+        others.retain(|topic| {
+            is_topic_of_group(topic)
+                || self.topic.is_none() && !name::is_system_topic(topic) && self.may_read(topic)
+        });
+        others.retain(|topic| Some(topic.as_str()) != self.topic);
+        let first = self.topic.into_iter().chain(WAITING_TOPICS);
+        first.map(str::to_owned).chain(others).collect()
+    }
+
+    /// Copies that were stored after the period still tell what became of the messages in it.
+    fn end_ms(&self, topic: &str) -> i64 {
+        if is_topic_of_group(topic) || topic == name::SCHEDULE_TOPIC {
+            i64::MAX
+        } else {
+            self.query.end_ms
+        }
+    }
+
+    /// The log offsets of the newest records that may have the key. One more than the limit shows that there are more.
+    fn candidates(&mut self, topics: &[String]) -> Result<BTreeSet<i64>, Refusal> {
+        let store = &self.broker.store;
+        let indexer = store.indexer().ok_or_else(|| {
+            Refusal::error("keys are found through the index: set messageIndexEnable=true")
+        })?;
+        if !indexer.wait_for(store.log().max_offset(), INDEX_WAIT) {
+            let gap = "the index lacks the newest messages: search again later";
+            self.answer.gaps.push(gap.to_owned());
+        }
+        let deadline = Instant::now() + INDEX_TIMEOUT;
+        let begin_ms = self.query.begin_ms.saturating_sub(INDEX_RESOLUTION_MS);
+        let mut offsets = BTreeSet::new();
+        for topic in topics {
+            if Instant::now() > deadline {
+                self.answer.gaps.push(format!(
+                    "not all topics were searched within {} s: name a topic or a period",
+                    INDEX_TIMEOUT.as_secs()
+                ));
+                break;
+            }
+            let (key, times) = (&self.query.key, begin_ms..=self.end_ms(topic));
+            offsets.extend(offsets_with_key(
+                store,
+                topic,
+                key,
+                times,
+                MAX_CANDIDATES + 1,
+            )?);
+            while offsets.len() > MAX_CANDIDATES + 1 {
+                offsets.pop_first();
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Returns the log offset from which on it has searched. The cleaner may delete files meanwhile.
+    fn in_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
+        let store = &self.broker.store;
+        let candidates = self.candidates(topics)?;
+        let mut oldest = i64::MAX;
+        for &at in candidates.iter().rev() {
+            if self.answer.is_cut {
+                break;
+            }
+            if let Some(record) = message_at(store, at).map_err(ReadError::into_store_error)? {
+                oldest = at;
+                self.add(record)?;
+            }
+        }
+        self.answer.is_cut |= candidates.len() > MAX_CANDIDATES;
+        Ok(oldest.min(store.log().min_offset().get()))
+    }
+
+    fn in_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {
+        let archive = &self.broker.archive_reads;
+        let timeout = match self.topic {
+            Some(topic) if archive.has_below(topic, log_start) => ARCHIVE_TIMEOUT_OF_ONE_TOPIC,
+            _ => ARCHIVE_TIMEOUT,
+        };
+        let deadline = Instant::now() + timeout;
+        let mut unsearched = Vec::new();
+        for topic in topics {
+            if self.answer.is_cut || !archive.has_below(topic, log_start) || !self.may_read(topic) {
+                continue;
+            }
+            let Some(time_left) = deadline.checked_duration_since(Instant::now()) else {
+                unsearched.push(format!("{topic}: no time was left"));
+                continue;
+            };
+            let query = KeyQuery {
+                key: &self.query.key,
+                times: self.query.begin_ms..=self.end_ms(topic),
+                log: 0..log_start,
+                max: self.room() + 1,
+            };
+            match archive.with_key_within(time_left, topic, query) {
+                Ok(records) => (records.into_iter().rev())
+                    .filter_map(|record| MessageView::parse(record).ok())
+                    .try_for_each(|record| self.add(record))?,
+                Err(error) => unsearched.push(format!("{topic}: {error}")),
+            }
+        }
+        if let Some(first) = unsearched.first() {
+            self.answer.gaps.push(format!(
+                "the archive was not searched for {} of the topics ({first}): name a topic or a period",
+                unsearched.len()
+            ));
+        }
+        Ok(())
+    }
+
+    /// How many more messages the caller takes.
+    fn room(&self) -> usize {
+        let max = usize::try_from(self.query.max).unwrap_or(0);
+        max.min(MAX_CANDIDATES)
+            .saturating_sub(self.answer.messages.len())
+    }
+
+    fn add(&mut self, record: MessageView) -> Result<(), Refusal> {
+        if !has_key(&record, &self.query.key) || self.broker.log.is_gone(&record) {
+            return Ok(());
+        }
+        let state = RecordState::of(self.broker, &record)?;
+        let is_in_named_topic = self.topic == Some(record.topic());
+        if !is_in_named_topic && self.topic.is_some_and(|topic| topic != state.topic) {
+            return Ok(());
+        }
+        if let Some((group, consumption)) = state.owner.zip(state.failure)
+            && self.rights.sees_group(group)
+            && self.may_read(state.topic)
+        {
+            let mut failure = FailedDelivery::default();
+            failure.group = group.to_owned();
+            failure.original = original_of(state.topic, &record);
+            failure.state = consumption;
+            failure.stored_ms = record.store_timestamp();
+            self.answer.failures.push(failure);
+        }
+        if let Some(stage) = state.stage.or(is_in_named_topic.then_some(Stage::Queued))
+            && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
+            && self
+                .rights
+                .allows(self.rights.on_message(Level::Read, &record))
+        {
+            self.list(&record, &state, stage);
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
+        self.record_bytes += record.size();
+        self.answer.is_cut |= self.room() == 0
+            || self.record_bytes > MAX_RECORD_BYTES
+            || self.group_states >= MAX_GROUP_STATES;
+        if self.answer.is_cut {
+            return;
+        }
+        let mut location = Location::default();
+        location.stage = stage;
+        location.due_ms = state.due_ms;
+        if stage == Stage::Queued {
+            location.topic = record.topic().to_owned();
+            location.groups = group_states(self.broker, record, self.rights);
+            self.group_states += location.groups.len();
+        } else {
+            location.topic = state.topic.to_owned();
+            location.owner = state.owner.map(str::to_owned);
+        }
+        location.set_record(record.clone());
+        self.answer.messages.push(location);
+    }
+}
+
+/// The index compares only hashes.
+fn has_key(record: &MessageView, key: &str) -> bool {
+    let keys = record.keys().into_iter().flat_map(|keys| keys.split(' '));
+    keys.chain(record.unique_key()).any(|own| own == key)
+}

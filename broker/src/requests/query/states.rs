@@ -1,0 +1,183 @@
+//! What has become of a stored record: whether it still waits, and what each group has done with it. All of this comes from the broker's
+//! tables, so it is also known for groups without members.
+
+use std::collections::BTreeSet;
+
+use minimq_common::acl::internal::Rights;
+use minimq_protocol::body::MessageModel;
+use minimq_protocol::hash::tags_code;
+use minimq_protocol::internal::locate::{Consumption, GroupState, Stage};
+use minimq_protocol::properties::name as property;
+use minimq_protocol::timer::{added, stored_due_ms};
+use minimq_protocol::{MessageView, name};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+use crate::waiting::WaitQueue;
+
+/// The internal topics that hold messages for other topics.
+pub(super) const WAITING_TOPICS: [&str; 4] = [
+    name::TIMER_TOPIC,
+    name::SCHEDULE_TOPIC,
+    name::TRANS_HALF_TOPIC,
+    name::TRANS_CHECK_MAX_TIME_TOPIC,
+];
+
+pub(super) struct RecordState<'r> {
+    /// The topic to which the message was sent.
+    pub(super) topic: &'r str,
+    /// `None` if the message has moved on from this record.
+    pub(super) stage: Option<Stage>,
+    pub(super) due_ms: Option<i64>,
+    /// The group of a retry or a dead letter.
+    pub(super) owner: Option<&'r str>,
+    /// The state of the original in that group, unless there is a newer copy.
+    pub(super) failure: Option<Consumption>,
+}
+
+impl<'r> RecordState<'r> {
+    pub(super) fn of(broker: &Broker, record: &'r MessageView) -> Result<Self, Refusal> {
+        let is_internal = WAITING_TOPICS.contains(&record.topic());
+        let target = added(record.properties(), property::REAL_TOPIC).filter(|_| is_internal);
+        let target = target.unwrap_or(record.topic());
+        let mut state = Self {
+            topic: target,
+            stage: stage(broker, record),
+            due_ms: due_ms(broker, record),
+            owner: name::group_of_retry_topic(target).or(name::group_of_dlq_topic(target)),
+            failure: None,
+        };
+        let Some(group) = state.owner else {
+            return Ok(state);
+        };
+        let failure = if is_internal {
+            Consumption::Retrying
+        } else {
+            state_of_copy(broker, group, record)?
+        };
+        state.topic = record
+            .properties()
+            .get(property::RETRY_TOPIC)
+            .unwrap_or(target);
+        state.failure = Some(failure);
+        state.stage = state.stage.and(match failure {
+            Consumption::Retrying => Some(Stage::Retry),
+            Consumption::DeadLetter => Some(Stage::DeadLetter),
+            _ => None,
+        });
+        Ok(state)
+    }
+}
+
+fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
+    match record.topic() {
+        _ if broker.log.has_waited(record) == Some(true) => None,
+        name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
+        // A check copies the half message to the end of its queue.
+        name::TRANS_HALF_TOPIC => {
+            let unchecked = WaitQueue::halves(&broker.store)?.waiting(broker.log.tables());
+            (record.queue_offset() >= unchecked.start).then_some(Stage::Transaction)
+        }
+        name::TRANS_CHECK_MAX_TIME_TOPIC => Some(Stage::AbandonedTransaction),
+        _ => Some(Stage::Queued),
+    }
+}
+
+fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
+    match record.topic() {
+        name::TIMER_TOPIC => stored_due_ms(record.properties()),
+        name::SCHEDULE_TOPIC => {
+            let delay_ms = broker
+                .delay_levels
+                .delay_ms(record.queue_id().saturating_add(1))?;
+            Some(record.store_timestamp().saturating_add(delay_ms))
+        }
+        _ => None,
+    }
+}
+
+/// For a record in a group's retry topic or among its dead letters. A letter that was replayed has a newer copy.
+fn state_of_copy(
+    broker: &Broker,
+    group: &str,
+    record: &MessageView,
+) -> Result<Consumption, Refusal> {
+    Ok(if record.topic().starts_with(name::RETRY_PREFIX) {
+        match progress(broker, group, record) {
+            Consumption::Passed => Consumption::ConsumedOnRetry,
+            _ => Consumption::Retrying,
+        }
+    } else if broker
+        .retries
+        .is_open_letter(group, record.queue_offset())?
+    {
+        Consumption::DeadLetter
+    } else {
+        Consumption::Discarded
+    })
+}
+
+/// The states in those groups of the record's topic that the caller may see, by name.
+pub(super) fn group_states(
+    broker: &Broker,
+    record: &MessageView,
+    rights: &Rights,
+) -> Vec<GroupState> {
+    let topic = record.topic();
+    let mut groups = BTreeSet::from_iter(broker.offsets.groups_of(topic));
+    groups.extend(broker.clients.groups_subscribing(topic));
+    groups.retain(|group| rights.sees_group(group) && !broker.positions.has_dropped(group, topic));
+    let states = groups.into_iter().map(|group| {
+        let mut state = GroupState::default();
+        state.state = consumption(broker, &group, record);
+        state.is_online = broker.clients.is_online(&group);
+        state.has_filter = broker.deployed.attached(&group, topic).is_some();
+        state.group = group;
+        state
+    });
+    states.collect()
+}
+
+fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
+    let (model, subscription) = broker
+        .clients
+        .subscription(group, record.topic())
+        .unwrap_or_default();
+    // Only a filter server knows what an uploaded filter keeps.
+    let filter = subscription
+        .filter(|subscription| !subscription.data.class_filter_mode)
+        .and_then(|subscription| subscription.filter.clone());
+    let is_match = filter.map(|filter| {
+        filter.may_match(tags_code(record.tags()))
+            && filter.matches_record(&record.clone().into_raw())
+    });
+    match (is_match, progress(broker, group, record)) {
+        (Some(false), _) => Consumption::FilteredOut,
+        _ if model == Some(MessageModel::Broadcasting) => Consumption::Broadcast,
+        (Some(true), Consumption::Passed) => Consumption::Consumed,
+        (_, progress) => progress,
+    }
+}
+
+/// Whether a record waits for the group, is in flight, or was passed.
+fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
+    let (topic, queue_id, offset) = (record.topic(), record.queue_id(), record.queue_offset());
+    let at_position = |position: i64| {
+        if offset < position {
+            Consumption::Passed
+        } else {
+            Consumption::Waiting
+        }
+    };
+    let tables = broker.log.tables();
+    let received = tables.received_queue((group, topic), queue_id, |queue| {
+        match queue.pending_at(offset) {
+            Some(run) if run.taken_ms > 0 => Consumption::InFlight,
+            Some(_) => Consumption::Waiting,
+            None => at_position(queue.cursor()),
+        }
+    });
+    // A group without a position in the queue has consumed nothing there.
+    let position = || broker.positions.known_position(group, topic, queue_id);
+    received.unwrap_or_else(|| at_position(position().unwrap_or(0)))
+}

@@ -1,0 +1,167 @@
+//! Where the messages with a key are, and what each group has done with them.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::body::{body, wire_enum};
+use crate::properties::name as property;
+use crate::{MessageView, name};
+
+body! {
+    /// Body of LOCATE_MESSAGES (31009). The request's field `topic` narrows the search to the messages that were sent to one topic.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct LocateQuery: Standard {
+        /// Stored at or after this time.
+        begin_ms: i64 = "beginMillis";
+        /// Stored before this time.
+        end_ms: i64 = "endMillis", default i64::MAX;
+        /// A key, or a producer's id.
+        key: String = "key";
+        /// Maximum number of messages.
+        max: i32 = "max";
+    }
+}
+
+wire_enum! {
+    /// Where a message is on its way to consumers.
+    #[derive(Default)]
+    pub enum Stage {
+        /// In a queue of its topic.
+        #[default]
+        Queued = "queued",
+        /// Waiting for its time or its delay level.
+        Timer = "timer",
+        /// In an open transaction.
+        Transaction = "transaction",
+        /// In a transaction that the broker has stopped asking about.
+        AbandonedTransaction = "abandoned-transaction",
+        /// Waiting for another attempt by one group.
+        Retry = "retry",
+        /// Among the dead letters that nobody has handled.
+        DeadLetter = "dead-letter",
+    }
+}
+
+wire_enum! {
+    /// What a group has done with a message.
+    #[derive(Default)]
+    pub enum Consumption {
+        /// The group has not reached the message.
+        Waiting = "waiting",
+        /// The message was received, and is not acknowledged.
+        InFlight = "in-flight",
+        /// The group is past the message, and its subscription matches.
+        Consumed = "consumed",
+        /// The group's subscription or filter leaves the message out.
+        FilteredOut = "filtered-out",
+        /// The group is past the message, but its subscription or the verdict of its filter is not known.
+        Passed = "passed",
+        /// An attempt has failed, and another one follows.
+        Retrying = "retrying",
+        /// A later attempt has succeeded.
+        ConsumedOnRetry = "consumed-on-retry",
+        /// The group has given up.
+        DeadLetter = "dead-letter",
+        /// The dead letter was discarded.
+        Discarded = "discarded",
+        /// The members keep their own offsets.
+        Broadcast = "broadcast",
+        /// A state that only a newer broker knows.
+        #[default]
+        Unknown = "unknown",
+    }
+}
+
+body! {
+    /// The state of a message in one group.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct GroupState: Standard {
+        /// The group.
+        group: String = "group";
+        /// Whether a filter is attached. The state does not include its verdict.
+        has_filter: bool = "hasFilter";
+        /// Whether the group has a member.
+        is_online: bool = "isOnline";
+        /// According to the group's position. A [`FailedDelivery`] overrides it.
+        state: Consumption = "state";
+    }
+}
+
+body! {
+    /// A message, and where it is.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct Location: Standard {
+        /// When a timer or a retry is due.
+        due_ms: Option<i64> = "dueMillis";
+        /// The states in the groups of a queued message.
+        groups: Vec<GroupState> = "groups";
+        /// The group of a retry or a dead letter.
+        owner: Option<String> = "owner";
+        /// The stored record, in Base64.
+        record: String = "record";
+        /// Where the message is.
+        stage: Stage = "stage";
+        /// The topic to which the message was sent.
+        topic: String = "topic";
+    }
+}
+
+impl Location {
+    /// Encodes the record.
+    pub fn set_record(&mut self, record: MessageView) {
+        self.record = STANDARD.encode(record.into_raw());
+    }
+
+    /// Decodes the record, and frees its text. `None` if it is malformed.
+    pub fn take_record(&mut self) -> Option<MessageView> {
+        let bytes = STANDARD.decode(std::mem::take(&mut self.record)).ok()?;
+        MessageView::parse(bytes.into()).ok()
+    }
+}
+
+body! {
+    /// What a retry or dead letter says about its original, which may be at another broker set.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct FailedDelivery: Standard {
+        /// The group that has failed.
+        group: String = "group";
+        /// See [`original_of`].
+        original: String = "original";
+        /// The state of the original, if this is its newest copy.
+        state: Consumption = "state";
+        /// When the copy was stored.
+        stored_ms: i64 = "storedMillis";
+    }
+}
+
+/// A name that a message of this topic shares with its retries and dead letters.
+#[must_use]
+pub fn original_of(topic: &str, record: &MessageView) -> String {
+    // An orderly Java consumer names the topic of its retries without the namespace.
+    let topic = name::without_any_namespace(topic);
+    let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
+    match record.unique_key().or(first_id) {
+        Some(id) => format!("{topic}#{id}"),
+        None => format!("{topic}#{}", record.message_id()),
+    }
+}
+
+body! {
+    /// Answer to LOCATE_MESSAGES.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct Locations: Standard, large {
+        /// The newest first.
+        failures: Vec<FailedDelivery> = "failures";
+        /// What the broker could not search, as sentences.
+        gaps: Vec<String> = "gaps";
+        /// Whether older messages may have the key too.
+        is_cut: bool = "isCut";
+        /// The newest first.
+        messages: Vec<Location> = "messages";
+    }
+}
