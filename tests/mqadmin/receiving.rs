@@ -88,7 +88,7 @@ fn a_group_that_receives_is_shown_skipped_replayed_and_reset() {
     );
     let page = runtime.block_on(async {
         Console::start(lab.name_server(), &[])
-            .until("/group?name=G", "receives single messages")
+            .until("/group?name=G&manage=on", "receives single messages")
             .await
     });
     assert!(

@@ -154,6 +154,7 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
             "deadLetterReplay -g G --all",
             "dlq show G",
             "topic search T -k key",
+            "topic search -k key",
             "group pause G",
             "quota set topic T send.rate=5",
         ],

@@ -59,6 +59,11 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     scene.runtime.block_on(consumer.shutdown());
     WAIT.until("the member has left", || track(1)["state"] == "NOT_ONLINE");
     check(1, "NOT_ONLINE", "f@1 drops the message");
+    let anywhere = lab.ok(&format!("topic search --id {}", ids[0]));
+    assert!(
+        anywhere.contains("group G (offline): skipped"),
+        "{anywhere}"
+    );
     let found = lab.ok(&format!("topic search T --id {}", ids[0]));
     assert!(
         found.contains("group G: NOT_ONLINE; the group's filter f@1 drops the message"),

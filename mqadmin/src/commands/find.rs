@@ -18,19 +18,25 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Find the newest messages by time, tag, SQL expression or text in the body",
     example: "findMessages Orders --begin -2h --text \"order 17\"",
     danger: None,
-    run: &Run::of(find),
+    run: &Run::of(async |cx, args: &FindMessagesArgs| find(cx, &args.topic, &args.scan).await),
 }];
 
 #[derive(Args)]
-pub(super) struct FindMessagesArgs {
+struct FindMessagesArgs {
     /// The topic
-    pub(super) topic: String,
+    topic: String,
+    #[command(flatten)]
+    scan: ScanArgs,
+}
+
+#[derive(Args)]
+pub(super) struct ScanArgs {
     #[command(flatten)]
     pub(super) period: Period,
     #[command(flatten)]
     pub(super) content: Content,
-    /// Most messages shown
-    #[arg(long, default_value = "50", value_parser = within::<usize>(1..=10_000))]
+    /// Shows the newest N messages that match
+    #[arg(long, visible_alias = "last", default_value = "50", value_parser = within::<usize>(1..=10_000))]
     pub(super) max: usize,
     /// Most messages searched; 0: no limit
     #[arg(long, default_value = "1000000", value_parser = within::<i64>(0..=i64::MAX))]
@@ -40,16 +46,16 @@ pub(super) struct FindMessagesArgs {
     resume: Option<String>,
 }
 
-pub(super) async fn find(cx: &Context, args: &FindMessagesArgs) -> Outcome {
+pub(super) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome {
     let selection = Selection::new(&args.period, &args.content)?;
     let max = args.max;
     let limit = match args.limit {
         0 => i64::MAX,
         limit => limit,
     };
-    cx.expect_sets_of(&args.topic).await?;
+    cx.expect_sets_of(topic).await?;
     let search = Search {
-        queues: &readable(cx, &args.topic).await?,
+        queues: &readable(cx, topic).await?,
         selection: &selection,
         max,
         limit,

@@ -35,7 +35,7 @@ pub(crate) struct Content {
 
 /// Conditions that must all hold.
 pub(crate) struct Selection {
-    since_ms: Option<i64>,
+    pub(crate) since_ms: Option<i64>,
     pub(crate) until_ms: Option<i64>,
     tags: TagExpression,
     sql: Option<String>,

@@ -3,23 +3,30 @@
 use clap::Args;
 use minimq_client::Delivery;
 use minimq_client::admin::MessageLookup;
+use minimq_protocol::internal::locate::{GroupState, Stage};
 use minimq_protocol::message_id::OffsetId;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::find::{FindMessagesArgs, find};
+use crate::commands::find::{ScanArgs, find};
 use crate::commands::message_queries::{Track, tracks};
 use crate::commands::shape::{Charset, record_json};
 use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::locate::{KeyMatches, KeySearch, Located, consumption_text, group_states};
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::selection::Selection;
-use crate::report::Report;
+use crate::reach::Needs;
+use crate::report::{Form, Report};
 use crate::target::Target;
+use crate::text;
+
+const MORE: &str = "There may be more: --end shows older ones.";
 
 pub(super) const SEARCH: CommandSpec = CommandSpec {
     name: "topic search",
     about: "Find messages by key, id, time or content, and show their bodies",
-    example: "topic search Orders --key order-17",
+    example: "topic search --key order-17",
     danger: None,
     run: &Run::of(search),
 };
@@ -29,25 +36,143 @@ pub(super) const SEARCH: CommandSpec = CommandSpec {
 #[command(mut_arg("limit", |arg| arg.conflicts_with_all(["key", "id"])))]
 #[command(mut_arg("resume", |arg| arg.conflicts_with_all(["key", "id"])))]
 struct SearchArgs {
+    /// The topic; --key and --id search all topics without it
+    topic: Option<String>,
     /// Only messages with this key
     #[arg(short, long, conflicts_with = "id")]
     key: Option<String>,
-    /// Only the message with this id, the producer's or the broker's
+    /// Only the message with this id, the producer's; with a topic also the broker's
     #[arg(short, long)]
     id: Option<String>,
     #[command(flatten)]
-    scan: FindMessagesArgs,
+    scan: ScanArgs,
 }
 
 async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
     let scan = &args.scan;
+    let topic = args.topic.as_deref();
     let Some(key) = args.key.as_deref().or(args.id.as_deref()) else {
-        return find(cx, scan).await;
+        let topic = topic.ok_or_else(|| {
+            Failure::Usage("name a topic, or search all topics with --key or --id".to_owned())
+        })?;
+        return find(cx, topic, scan).await;
     };
+    let selection = &Selection::new(&scan.period, &scan.content)?;
+    let search = KeySearch {
+        key,
+        topic,
+        selection,
+        max: scan.max,
+    };
+    let Some(topic) = topic else {
+        cx.expect_all_sets(Needs::AnyMember).await?;
+        return Ok(locations(search.run(cx).await?, selection));
+    };
+    cx.expect_sets_of(topic).await?;
+    // Scripts get the messages in the topic's queues, which is also all that other brokers can find.
+    match search
+        .run(cx)
+        .await
+        .ok()
+        .filter(|found| !found.is_unsupported)
+    {
+        Some(found) if cx.is_on_terminal() && args.key.is_some() => Ok(locations(found, selection)),
+        Some(found) => Ok(with_locations(
+            in_queues(cx, args, topic, key).await?,
+            found,
+            cx.form,
+        )),
+        None => {
+            let gap = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` and `mqadmin dlq list`";
+            let report = in_queues(cx, args, topic, key).await?;
+            Ok(report.with_warnings(cx.is_on_terminal().then(|| gap.to_owned())))
+        }
+    }
+}
+
+fn locations(found: KeyMatches, selection: &Selection) -> Report {
+    let json = json!({
+        "locations": Vec::from_iter(found.messages.iter().map(location_json)),
+        "stopped": found.is_cut.then_some("max"),
+    });
+    Report::new(json)
+        .lines(found.messages.iter().flat_map(location_lines))
+        .line(format!("{} found", found.messages.len()))
+        .lines(found.is_cut.then(|| MORE.to_owned()))
+        .with_warnings(selection.take_warning())
+        .missing(found.missing)
+}
+
+fn location_lines(located: &Located) -> Vec<String> {
+    let Located {
+        message, location, ..
+    } = located;
+    let tag = message.tag().map(|tag| format!(", tag {tag}"));
+    let mut lines = vec![
+        Charset::Utf8.decode(message.body()),
+        format!("  topic {}: {}", location.topic, located.stage_text()),
+        format!(
+            "  stored {}{}, id {}",
+            text::time(message.stored_ms()),
+            tag.unwrap_or_default(),
+            message.id()
+        ),
+    ];
+    lines.extend(location.groups.iter().map(group_line));
+    lines.push(String::new());
+    lines
+}
+
+fn group_line(state: &GroupState) -> String {
+    let offline = if state.is_online { "" } else { " (offline)" };
+    format!(
+        "  group {}{offline}: {}",
+        state.group,
+        consumption_text(state.state)
+    )
+}
+
+fn location_json(
+    Located {
+        broker,
+        message,
+        location,
+    }: &Located,
+) -> Value {
+    let groups = location.groups.iter().map(|state| {
+        json!({ "group": state.group, "state": state.state.as_str(), "online": state.is_online })
+    });
+    json!({
+        "topic": location.topic, "stage": location.stage.as_str(), "due": location.due_ms, "group": location.owner,
+        "groups": Vec::from_iter(groups), "message": record_json(message.record(), &broker.broker, message.body()),
+    })
+}
+
+/// Adds what a search of the topic's queues cannot show, without changing its text or its exit status.
+fn with_locations(report: Report, found: KeyMatches, form: Form) -> Report {
+    let mut warnings = found.missing;
+    warnings.retain(|gap| !report.not_done().contains(gap));
+    if found.is_cut && report.json()["stopped"].is_null() {
+        warnings.push(MORE.to_owned());
+    }
+    for located in &found.messages {
+        if form == Form::Text && located.location.stage != Stage::Queued {
+            let id = located.message.id();
+            warnings.push(format!("message {id} is {}", located.stage_text()));
+        }
+    }
+    let locations = found.messages.iter().map(location_json).collect();
+    report
+        .with_field("locations", locations)
+        .with_warnings(warnings)
+}
+
+async fn in_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
+    let scan = &args.scan;
     let selection = Selection::new(&scan.period, &scan.content)?;
     let range = scan.period.range();
     let lookup = MessageLookup {
-        topic: &scan.topic,
+        topic,
         key,
         max: BROKERS_MOST as i32,
         begin_ms: range.begin_ms.unwrap_or(0),
@@ -88,7 +213,7 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         if args.id.is_some() {
             match tracks(cx, message).await {
                 Ok(tracks) => {
-                    lines.extend(tracks.iter().map(track_line));
+                    lines.extend(track_lines(cx, message, &tracks).await);
                     value["tracks"] = json!(tracks);
                 }
                 Err(unknown) => lines.push(format!("  {unknown}")),
@@ -100,16 +225,30 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
     Ok(Report::new(json)
         .lines(lines)
         .line(format!("{} found", found.len()))
-        .lines(has_more.then(|| "There may be more: --end shows older ones.".to_owned()))
+        .lines(has_more.then(|| MORE.to_owned()))
         .with_warnings(selection.take_warning())
         .missing(missing))
 }
 
-fn track_line(track: &Track) -> String {
-    match &track.error {
-        Some(reason) => format!("  group {}: {}; {reason}", track.group, track.state),
-        None => format!("  group {}: {}", track.group, track.state),
-    }
+/// A terminal gets the states in words, also for groups without members.
+async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
+    let states = if cx.is_on_terminal() {
+        group_states(cx, message).await
+    } else {
+        Vec::new()
+    };
+    let lines = tracks.iter().map(|track| {
+        let state = states.iter().find(|state| state.group == track.group);
+        let line = state.map_or_else(
+            || format!("  group {}: {}", track.group, track.state),
+            group_line,
+        );
+        match &track.error {
+            Some(reason) => format!("{line}; {reason}"),
+            None => line,
+        }
+    });
+    lines.collect()
 }
 
 /// A broker's id has a position in the log, and the address of the master of that time. The present one is asked instead, which has

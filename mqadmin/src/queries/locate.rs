@@ -1,0 +1,256 @@
+//! Where the messages with a key are, and what each group has done with them. Sends one request to each broker set.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use minimq_client::internal::{locate_at, passes_filter, take_message};
+use minimq_client::{Delivery, Error};
+use minimq_protocol::internal::locate::{
+    Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_of,
+};
+
+use super::answers::is_foreign;
+use super::lag::is_shown;
+use super::messages::BROKERS_MOST;
+use super::selection::Selection;
+use crate::context::{Context, Place};
+use crate::failure::Failure;
+use crate::text;
+
+/// Maximum number of times that a search has an attached filter run again. Each takes two requests.
+const MAX_VERDICTS: usize = 64;
+
+pub(crate) struct KeySearch<'s> {
+    /// A key, or a producer's id.
+    pub(crate) key: &'s str,
+    /// `None`: all topics that the account may read.
+    pub(crate) topic: Option<&'s str>,
+    pub(crate) selection: &'s Selection,
+    pub(crate) max: usize,
+}
+
+pub(crate) struct Located {
+    pub(crate) broker: Place,
+    pub(crate) message: Delivery,
+    pub(crate) location: Location,
+}
+
+#[derive(Default)]
+pub(crate) struct KeyMatches {
+    /// The newest first.
+    pub(crate) messages: Vec<Located>,
+    /// Whether older messages may have the key too.
+    pub(crate) is_cut: bool,
+    /// Whether a broker does not know the request.
+    pub(crate) is_unsupported: bool,
+    /// What was not searched.
+    pub(crate) missing: Vec<String>,
+}
+
+impl KeySearch<'_> {
+    pub(crate) async fn run(&self, cx: &Context) -> Result<KeyMatches, Failure> {
+        if self.key.is_empty() || self.key.contains(' ') {
+            return Err(Failure::Usage(
+                "give one key, without spaces: a space separates the keys of a message".to_owned(),
+            ));
+        }
+        if let Some(topic) = self.topic {
+            cx.admin.topic_route(topic).await?;
+        }
+        let mut query = LocateQuery::default();
+        query.key = self.key.to_owned();
+        query.begin_ms = self.selection.since_ms.unwrap_or(0);
+        query.end_ms = self.selection.until_ms.unwrap_or(i64::MAX);
+        // The selection may leave out some.
+        query.max = i32::try_from(self.max.max(BROKERS_MOST)).unwrap_or(i32::MAX);
+        let mut found = ask_each_set(cx, self.topic, &query).await?;
+        found
+            .messages
+            .retain(|located| self.selection.keeps(&located.message));
+        found.is_cut |= found.messages.len() > self.max;
+        found.messages.truncate(self.max);
+        apply_filters(cx, &mut found.messages).await;
+        Ok(found)
+    }
+}
+
+/// The states of one message in its groups. Empty if its broker cannot tell.
+pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupState> {
+    let mut query = LocateQuery::default();
+    query.key = message.id().to_string();
+    query.begin_ms = message.stored_ms();
+    query.end_ms = message.stored_ms().saturating_add(1);
+    query.max = BROKERS_MOST as i32;
+    let found = ask_each_set(cx, Some(message.record().topic()), &query).await;
+    let mut copies = found.unwrap_or_default().messages;
+    copies.retain(|copy| copy.message.offset_id() == message.offset_id());
+    apply_filters(cx, &mut copies).await;
+    copies
+        .pop()
+        .map(|copy| copy.location.groups)
+        .unwrap_or_default()
+}
+
+/// A set without the topic may still have its retries and dead letters.
+async fn ask_each_set(
+    cx: &Context,
+    topic: Option<&str>,
+    query: &LocateQuery,
+) -> Result<KeyMatches, Failure> {
+    let mut brokers = cx.places(None).await?;
+    // A master comes before its slaves.
+    brokers.dedup_by(|a, b| a.broker == b.broker);
+    let addrs = Vec::from_iter(brokers.iter().map(|broker| broker.addr.clone()));
+    let (answers, missing) = cx
+        .each(&addrs, async |addr| {
+            match locate_at(&cx.admin, addr, topic, query).await {
+                Err(error) if is_foreign(&error) => Ok::<_, Error>(None),
+                answer => answer.map(Some),
+            }
+        })
+        .await?;
+    let mut answers = BTreeMap::from_iter(answers);
+    let mut found = KeyMatches {
+        missing,
+        ..KeyMatches::default()
+    };
+    let mut failures = Vec::new();
+    for broker in &brokers {
+        let set = &broker.broker;
+        match answers.remove(broker.addr.as_str()) {
+            Some(Some(answer)) => {
+                found.is_cut |= answer.is_cut;
+                found
+                    .missing
+                    .extend(answer.gaps.iter().map(|gap| format!("{set}: {gap}")));
+                failures.extend(answer.failures);
+                for location in answer.messages {
+                    found.add(cx, broker, location);
+                }
+            }
+            Some(None) => {
+                found.is_unsupported = true;
+                found.missing.push(format!(
+                    "{set} can search only the queues of one topic: use `mqadmin topic search TOPIC --key KEY`, or upgrade it"
+                ));
+            }
+            None => {}
+        }
+    }
+    found
+        .messages
+        .sort_by_key(|located| Reverse(located.message.stored_ms()));
+    apply_failures(&mut found.messages, failures);
+    Ok(found)
+}
+
+impl KeyMatches {
+    fn add(&mut self, cx: &Context, broker: &Place, mut location: Location) {
+        location.groups.retain(|state| is_shown(&state.group));
+        match take_message(&cx.admin, &broker.addr, &mut location) {
+            Ok(message) => self.messages.push(Located {
+                broker: broker.clone(),
+                message,
+                location,
+            }),
+            Err(error) => self.missing.push(Failure::from(error).describe()),
+        }
+    }
+}
+
+/// A group's position also passes a message on which it has failed. Only the newest copy tells what became of that message.
+fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
+    failures.sort_by_key(|failure| Reverse(failure.stored_ms));
+    for Located {
+        message, location, ..
+    } in messages
+    {
+        let original = original_of(&location.topic, message.record());
+        let own = Vec::from_iter(
+            failures
+                .iter()
+                .filter(|failure| failure.original == original),
+        );
+        for state in &mut location.groups {
+            if let Some(newest) = own.iter().find(|failure| failure.group == state.group) {
+                state.state = newest.state;
+            }
+        }
+    }
+}
+
+/// Brokers keep no verdicts, so attached filters run again.
+async fn apply_filters(cx: &Context, messages: &mut [Located]) {
+    let (mut states, mut trials) = (Vec::new(), Vec::new());
+    for Located {
+        broker,
+        message,
+        location,
+    } in messages
+    {
+        for state in &mut location.groups {
+            let is_open = matches!(
+                state.state,
+                Consumption::Waiting | Consumption::Consumed | Consumption::Passed
+            );
+            if state.has_filter && is_open {
+                trials.push((&broker.addr, state.group.clone(), &*message));
+                states.push(&mut state.state);
+            }
+        }
+    }
+    trials.truncate(MAX_VERDICTS);
+    let verdicts = cx.all(&trials, |(addr, group, message)| {
+        passes_filter(&cx.admin, addr, group, message)
+    });
+    let mut verdicts = verdicts.await.into_iter();
+    for state in states {
+        match verdicts.next().flatten() {
+            Some(false) => *state = Consumption::FilteredOut,
+            None if *state == Consumption::Consumed => *state = Consumption::Passed,
+            _ => {}
+        }
+    }
+}
+
+impl Located {
+    /// Where the message is, in words that follow its topic.
+    pub(crate) fn stage_text(&self) -> String {
+        let group = self.location.owner.as_deref().unwrap_or_default();
+        let stage = match self.location.stage {
+            Stage::Queued => format!(
+                "in queue {} of {}, at offset {}",
+                self.message.record().queue_id(),
+                self.broker.broker,
+                self.message.queue_offset()
+            ),
+            Stage::Timer => "a timed message".to_owned(),
+            Stage::Transaction => "in an open transaction".to_owned(),
+            Stage::AbandonedTransaction => {
+                "in a transaction that the broker has given up".to_owned()
+            }
+            Stage::Retry => format!("a retry for group {group}"),
+            Stage::DeadLetter => format!("a dead letter of group {group}"),
+        };
+        match self.location.due_ms {
+            Some(due_ms) => format!("{stage}, due at {}", text::time_or_na(due_ms)),
+            None => stage,
+        }
+    }
+}
+
+pub(crate) fn consumption_text(state: Consumption) -> &'static str {
+    match state {
+        Consumption::Waiting => "not consumed yet",
+        Consumption::InFlight => "received, not acknowledged",
+        Consumption::Consumed => "consumed",
+        Consumption::FilteredOut => "skipped: the group's filter does not match",
+        Consumption::Passed => "consumed, unless filtered out",
+        Consumption::Retrying => "failed: it waits for a retry",
+        Consumption::ConsumedOnRetry => "consumed on a retry",
+        Consumption::DeadLetter => "failed: it is a dead letter",
+        Consumption::Discarded => "failed: its dead letter was discarded",
+        Consumption::Broadcast => "unknown: the group broadcasts",
+        Consumption::Unknown => "unknown",
+    }
+}
