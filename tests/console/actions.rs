@@ -205,8 +205,9 @@ async fn only_destructive_buttons_are_marked() {
     let scene = Scene::start().await;
     for (target, expected) in [
         ("/topic?name=Orders", &["Delete"][..]),
+        ("/group?name=shipping", &[]),
         (
-            "/group?name=shipping",
+            "/group?name=shipping&manage=on",
             &["Delete", "Reset", "Set offset", "Skip all", "Skip one"],
         ),
         ("/dead-letters?group=audit", &["Discard", "Discard all"]),

@@ -410,11 +410,13 @@ async fn every_action_is_done_with_the_keyboard_alone() {
     browser.until("/messages?topic=Typed", HOSTILE).await;
 
     browser.go("/group?name=shipping").await;
+    browser.press("a[href$='manage=on']").await;
+    browser.sees("Skip all").await;
     browser.press("a[href^='/skip-messages']").await;
     browser.sees("41 messages that it has not consumed").await;
     browser.press("button.main").await;
     browser.sees("Done.").await;
-    browser.go("/group?name=shipping").await;
+    browser.go("/group?name=shipping&manage=on").await;
     browser.press("a[href^='/reset-group']").await;
     browser.sees("Continue with messages stored since").await;
     browser.fill("someday").await;
@@ -482,6 +484,7 @@ async fn the_pages_of_messages_and_settings_draw_markup_as_text() {
             "/messages?topic=Orders&text=none&limit=1".to_owned(),
             "stopped at its limit",
         ),
+        ("find", "/find?key=%3Ci%3Ekey%3C/i%3E".to_owned(), HOSTILE),
         ("json", json, "\",\n    1.5\n  ]"),
         ("hex", binary, "000000  00 ff 22 27"),
         ("trace", trace, "consumed, attempt 1"),

@@ -102,7 +102,7 @@ async fn the_page_of_a_message_says_what_the_filter_of_each_group_does_with_it()
         ),
         (
             earlier,
-            "unknown",
+            "consumed, unless filtered out",
             "drops the message. It was attached after",
         ),
     ] {

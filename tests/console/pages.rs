@@ -46,6 +46,9 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     // Groups that are behind come first, with the line of the last hour.
     let behind = console.until("/", "/group?name=shipping").await;
     let group = console.page(&link(&behind, "/group?name=shipping")).await;
+    let group = console
+        .page(&link(&group, "/group?name=shipping&amp;manage="))
+        .await;
     for text in ["No member is connected", "Lag, peak 41", "/skip-messages?"] {
         assert!(group.contains(text), "{text}: {group}");
     }
@@ -80,10 +83,7 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     let missing = console.ask("GET /nothing", &[], "").await;
     assert_eq!(missing.status, 404);
     let missing = console.ask("GET /topic?name=None", &[], "").await.body;
-    assert!(
-        missing.contains(">No name server knows topic None.<"),
-        "{missing}"
-    );
+    assert!(missing.contains(">There is no topic None.<"), "{missing}");
 
     // A page can refresh automatically.
     let always = link(&groups, "/groups?refresh=");
@@ -206,7 +206,10 @@ async fn an_unreachable_broker_is_named_and_foreign_text_is_escaped() {
     let (addr, _connection) = away(&scene.cluster, HOSTILE).await;
     let console = &scene.console;
     let cluster = console.until("/", "AWAY").await;
-    assert!(cluster.contains(&format!("ghost at {addr}")), "{cluster}");
+    assert!(
+        cluster.contains(&format!("ghost (0) at {addr}")),
+        "{cluster}"
+    );
     assert!(cluster.contains("broker-a"), "{cluster}");
     let query = |path: &str, name: &str| format!("GET {path}?{}", form(&[(name, HOSTILE)]));
     for request in [
@@ -304,7 +307,7 @@ async fn a_slave_is_shown_with_its_lag() {
     let producer = client.producer("sellers").build().await.unwrap();
     producer.send(Message::new("Orders", "one")).await.unwrap();
     let console = Console::start(cluster.name_server(), &[]);
-    let page = console.until("/", ">0 B behind</a>").await;
+    let page = console.until("/", ">0 B</a>").await;
     assert!(page.contains("<div>master</div>"), "{page}");
     let page = console.until("/replication", "up to date").await;
     for text in [
@@ -364,7 +367,7 @@ async fn without_a_name_server_every_page_shows_the_error() {
         assert_eq!(answer.status, 502, "{path}: {answer:?}");
         assert!(answer.body.contains(&addr), "{path}: {answer:?}");
         assert!(
-            answer.body.contains("see that mqnamesrv runs"),
+            answer.body.contains("running? If it runs elsewhere"),
             "{path}: {answer:?}"
         );
     }

@@ -76,7 +76,7 @@ impl Trouble {
         let console = Console::start(cluster.name_server(), &[]);
         console.until(LETTERS, "60 dead letters").await;
         console
-            .until("/group?name=billing", "queue=0&amp;offset=1")
+            .until("/group?name=billing&manage=on", "queue=0&amp;offset=1")
             .await;
         let _running = (consumer, client, cluster);
         Self {
@@ -159,7 +159,7 @@ async fn a_group_is_moved_in_one_queue() {
     done.says("The message at offset 1 was moved to the dead letters.");
     console.until(LETTERS, "61 dead letters").await;
     console
-        .until("/group?name=billing", "queue=0&amp;from=3")
+        .until("/group?name=billing&manage=on", "queue=0&amp;from=3")
         .await;
     let late = console.post("/skip-message", &second).await;
     assert!(late.body.contains("nothing was changed"), "{late:?}");
@@ -173,7 +173,7 @@ async fn a_group_is_moved_in_one_queue() {
     let (_, done) = console.act("/skip-message", &second).await;
     done.says("The message at offset 1 was skipped.");
     console
-        .until("/group?name=billing", "queue=0&amp;from=3")
+        .until("/group?name=billing&manage=on", "queue=0&amp;from=3")
         .await;
     assert!(console.page(LETTERS).await.contains("61 dead letters"));
 }
@@ -226,7 +226,7 @@ async fn the_pages_draw_markup_as_text_and_work_with_the_keyboard() {
     }
     let others = [
         ("letters-by-group", "/dead-letters"),
-        ("blocked-group", "/group?name=billing"),
+        ("blocked-group", "/group?name=billing&manage=on"),
         ("set-offset", &format!("/set-offset?{queue}&from=1")),
     ];
     browser.look_at(&[&marked[..], &others].concat()).await;

@@ -12,7 +12,7 @@ use super::forms::{Action, Field, Kind, MAX_QUEUES, find};
 use super::page::{Fields, Page, address, count, group_link, number, topic_link};
 use super::perform::perform;
 use super::site::Site;
-use super::{dead_letters, one_queue, results};
+use super::{dead_letters, one_queue, results, retention};
 use crate::failure::Failure;
 use crate::queries::progress::group_stats;
 use crate::text::{self, quoted};
@@ -32,7 +32,7 @@ impl Action {
             return change.form(self, site, fields).await;
         }
         let clusters = match self.kind {
-            Kind::CreateTopic => site.cx.places(None).await.unwrap_or_default(),
+            Kind::CreateTopic | Kind::Retention => site.cx.places(None).await.unwrap_or_default(),
             _ => Vec::new(),
         };
         let clusters: BTreeSet<String> = clusters.into_iter().map(|place| place.cluster).collect();
@@ -107,7 +107,7 @@ impl Action {
     fn tab(&self) -> &'static str {
         match self.kind {
             Kind::Settings(change) => change.tab(),
-            Kind::CreateTopic | Kind::Send | Kind::Recall => "/topics",
+            Kind::CreateTopic | Kind::Send | Kind::Recall | Kind::Retention => "/topics",
             Kind::Reset | Kind::Skip => "/groups",
             Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => "/groups",
             Kind::SendAgain | Kind::Replay | Kind::Discard => "/dead-letters",
@@ -120,7 +120,7 @@ impl Action {
         match self.kind {
             Kind::Settings(change) => change.back(fields),
             Kind::CreateTopic => "/topics".to_owned(),
-            Kind::Send => address("/topic", &[("name", topic)]),
+            Kind::Send | Kind::Retention => address("/topic", &[("name", topic)]),
             Kind::Reset | Kind::Skip => address("/group", &[("name", group)]),
             Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
                 address("/group", &[("name", group)])
@@ -141,6 +141,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
     let (topic, group) = (fields.get("topic"), fields.get("group"));
     match action.kind {
         Kind::Settings(change) => change.consequence(action, site, fields).await,
+        Kind::Retention => retention::consequence(&site.cx, fields).await,
         Kind::Replay => dead_letters::consequence(site, fields, true).await,
         Kind::Discard => dead_letters::consequence(site, fields, false).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {

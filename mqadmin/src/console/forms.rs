@@ -57,18 +57,14 @@ const fn optional(field: Field) -> Field {
 }
 
 const TOPIC: Field = field("topic", "Topic", "", Argument::Value("topic"));
-const GROUP: Field = field("group", "Consumer group", "", Argument::Value("group"));
 const TOPIC_NAME: Field = Field {
     argument: Argument::Name,
     ..TOPIC
 };
-const GROUP_NAME: Field = Field {
-    argument: Argument::Name,
-    ..GROUP
-};
+const GROUP_NAME: Field = field("group", "Consumer group", "", Argument::Name);
 
-const BROKER: Field = field("broker", "Broker", "", Argument::Value("brokerName"));
-const QUEUE: Field = field("queue", "Queue", "", Argument::Value("queueId"));
+const BROKER: Field = field("broker", "Broker", "", Argument::Value("broker"));
+const QUEUE: Field = field("queue", "Queue", "", Argument::Value("queue"));
 const OFFSET: Field = field(
     "offset",
     "Offset of the message",
@@ -113,6 +109,7 @@ pub(super) enum Kind {
     DeadLetterOne,
     SetOffset,
     Recall,
+    Retention,
     Settings(Change),
 }
 
@@ -120,7 +117,9 @@ impl Kind {
     /// Whether it deletes something, or can make a group miss messages.
     pub(super) fn is_destructive(self) -> bool {
         match self {
-            Self::CreateTopic | Self::Send | Self::SendAgain | Self::Replay => false,
+            Self::CreateTopic | Self::Send | Self::SendAgain | Self::Replay | Self::Retention => {
+                false
+            }
             Self::Reset
             | Self::Skip
             | Self::Discard
@@ -151,7 +150,7 @@ const ACTIONS: &[Action] = &[
                 "cluster",
                 "Cluster",
                 "The topic is created at all its masters",
-                Argument::Value("clusterName"),
+                Argument::Value("cluster"),
             ),
             Field {
                 initial: "8",
@@ -227,23 +226,23 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/skip-message",
         title: "Skip one message",
-        command: &["skipMessage"],
-        fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
+        command: &["group", "skip"],
+        fields: &[GROUP_NAME, TOPIC, BROKER, QUEUE, OFFSET],
         kind: Kind::SkipOne,
     },
     Action {
         path: "/dead-letter-message",
         title: "Move a message to the dead letters",
-        command: &["skipMessage", "--dead-letter"],
-        fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
+        command: &["group", "skip", "--dead-letter"],
+        fields: &[GROUP_NAME, TOPIC, BROKER, QUEUE, OFFSET],
         kind: Kind::DeadLetterOne,
     },
     Action {
         path: "/set-offset",
         title: "Set the offset of a queue",
-        command: &["setQueueOffset"],
+        command: &["group", "move"],
         fields: &[
-            GROUP,
+            GROUP_NAME,
             TOPIC,
             BROKER,
             QUEUE,
@@ -255,7 +254,7 @@ const ACTIONS: &[Action] = &[
     Action {
         path: "/recall",
         title: "Recall a timed message",
-        command: &["timerRecall"],
+        command: &["timer", "recall"],
         fields: &[field(
             "handle",
             "Recall handle",
@@ -284,6 +283,13 @@ const ACTIONS: &[Action] = &[
             setting("Permission", "", "perm"),
         ],
         kind: Kind::Settings(Change::EditTopic),
+    },
+    Action {
+        path: "/edit-retention",
+        title: "Change the retention",
+        command: &["topic", "alter"],
+        fields: &[TOPIC_NAME, RETENTION, CLUSTER],
+        kind: Kind::Retention,
     },
     Action {
         path: "/delete-topic",
@@ -335,7 +341,15 @@ const fn setting(label: &'static str, hint: &'static str, key: &'static str) -> 
     optional(field(key, label, hint, Argument::Setting))
 }
 
-pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", Argument::Value("clusterName"));
+pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", Argument::Value("cluster"));
+pub(super) const RETENTION: Field = field(
+    "reserve.time",
+    "Keep messages for",
+    "Such as 36h or 30d, or \"default\" for the brokers' time. A longer time than theirs needs an archive",
+    Argument::Setting,
+);
+/// The value that removes a setting.
+pub(super) const UNSET: &str = "default";
 pub(super) const OFFSETS: Field = Field {
     argument: Argument::Flag("with-offsets"),
     ..setting(
@@ -375,6 +389,9 @@ impl Action {
                 }
                 Argument::Name => words.push(value.to_owned()),
                 Argument::Value(option) => words.push(format!("--{option}={value}")),
+                Argument::Setting if value.trim() == UNSET => {
+                    words.extend(["--unset".to_owned(), field.name.to_owned()])
+                }
                 Argument::Setting => {
                     words.extend(["--set".to_owned(), format!("{}={value}", field.name)])
                 }

@@ -9,29 +9,31 @@ use minimq_protocol::body::{
     ConsumeStats, FullConsumerConnection, MessageQueue, OffsetWrapper, ReceivedQueue,
 };
 use minimq_protocol::name;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::forms::button;
 use super::page::{
-    Fields, MAX_WAIT, Page, Table, address, badge, count, empty, group_link, is_found, number,
+    Fields, MAX_WAIT, Page, Table, address, banner, count, empty, group_link, is_found, number,
     part, part_below, sorting, tile, time, topic_link, total,
 };
 use super::plot::{plot, spark};
-use super::reading::{self, Progress, members};
 use super::samples::Series;
 use super::search_form::name_search;
 use super::site::Site;
 use super::{dead_letters, filters, one_queue};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::dead_letters::DeadLetters;
 use crate::queries::filter_deploy::attachments_of;
+use crate::queries::lag::{self, GroupLag, LATE_AFTER, Lag, Scope};
 use crate::queries::members::all_connections;
 use crate::queries::progress::{behind, owners};
 use crate::queries::ranking::Order;
 
-/// The query fields of a group's page: the group, and the shown part of each list.
-const FIELDS: [&str; 6] = [
+/// The query fields of a group's page: the group, whether its actions are shown, and the shown part of each list.
+const FIELDS: [&str; 7] = [
+    "manage",
     "received",
     "name",
     "topics",
@@ -40,70 +42,28 @@ const FIELDS: [&str; 6] = [
     "queues",
 ];
 
-/// The number of a group's members in a table. It stands out if messages wait for a group that has none.
-pub(super) fn members_cell(members: Option<usize>, progress: &Progress) -> Markup {
-    match members {
-        Some(0) if progress.behind > 0 => badge("warn", "none"),
-        Some(members) => html! { (number(members as i64)) },
-        None => html! { "unknown" },
-    }
-}
-
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let masters = cx.master_addrs().await?;
-    let (groups, mut missing) = reading::groups(cx, &masters, None).await?;
-    let mut groups: Vec<(String, Progress)> = groups
-        .into_iter()
-        .filter(|(group, _)| is_found(group, fields))
-        .collect();
+    let (mut groups, missing) = lag::read(cx, &masters, Scope::All).await?;
+    groups.retain(|group| is_found(&group.group, fields));
     let (order, orders) = sorting(fields, Order::Lag, "/groups", &["q"])?;
-    let end = Instant::now() + MAX_WAIT;
-    // Members are counted with a request for each group, so only this order asks for all of them.
-    let mut sizes = BTreeMap::new();
-    if order == Order::Size {
-        let counted = cx.all(&groups, |(group, _)| {
-            timeout_at(end, members(cx, &masters, group))
-        });
-        for ((group, _), size) in groups.iter().zip(counted.await) {
-            sizes.extend(size.ok().flatten().map(|size| (group.clone(), size as i64)));
-        }
-        if sizes.len() < groups.len() {
-            missing.push(
-                "the members of some groups were not counted in time: these groups come last"
-                    .to_owned(),
-            );
-        }
-    }
-    order.sort(&mut groups, |(group, one)| {
+    order.sort(&mut groups, |group| {
         (
-            sizes.get(group).copied().unwrap_or(-1),
-            one.rate,
-            one.behind,
+            group.members.len() as i64,
+            group.total.out_rate,
+            group.total.messages,
         )
     });
-    let (shown, pages) = part(&groups, fields, "/groups", &["q", "sort"]);
-    let end = Instant::now() + MAX_WAIT;
-    let rows = cx
-        .all(shown, async |(group, progress)| {
-            let online = timeout_at(end, members(cx, &masters, group)).await;
-            (group, progress, online.ok().flatten())
-        })
-        .await;
+    let (rows, pages) = part(&groups, fields, "/groups", &["q", "sort"]);
     let samples = site.samples.borrow();
-    let table = Table::of(&rows)
-        .text("Group", |(group, ..)| group_link(group))
-        .right("Members", |(_, progress, online)| {
-            members_cell(*online, progress)
-        })
-        .number("Topics", |(_, progress, _)| progress.topics as i64)
-        .right("Consumed/s", |(_, progress, _)| {
-            format!("{:.1}", progress.rate)
-        })
-        .number("Lag", |(_, progress, _)| progress.behind)
-        .text("Lag over time", |(group, ..)| {
-            spark(&samples.times, samples.groups.of(group), number)
-        });
+    let table = Table::of(rows)
+        .text("Group", |group| group_link(&group.group))
+        .right("Members", super::lag::members)
+        .number("Topics", |group| group.topics.len() as i64);
+    let table = super::lag::columns(table, |group| &group.total).text("Lag history", |group| {
+        spark(&samples.times, samples.groups.of(&group.group), number)
+    });
     let body = html! {
         (name_search("/groups", fields, "Group name", html! {}))
         div.actions { span { (count(groups.len() as i64, "group")) } (orders) }
@@ -124,7 +84,7 @@ fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
         .text("Client", |member| &member.client_id)
         .text("Address", |member| &member.client_addr)
         .text("Version", |member| {
-            html! { (member.language.as_deref().unwrap_or_default()) " " (found.extras.of(member)) }
+            html! { (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&found.extras.of(member))) }
         });
     let subscriptions: Vec<_> = found.subscription_table.values().collect();
     let (subscriptions, others) = part_here("subscriptions", &subscriptions, fields);
@@ -153,28 +113,26 @@ fn received_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup
         .number("In flight", |one| one.in_flight)
         .number("Oldest offset", |one| one.oldest_offset)
         .whole("Oldest stored", |one| time(one.oldest_timestamp))
-        .whole("Actions", |one| {
+        .actions_if(is_managing(fields), |one| {
             let is_behind = one.waiting + one.in_flight > 0;
             one_queue::links(group, &one.queue, one.oldest_offset, is_behind)
         });
     html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (others) } }
 }
 
-/// The topics of a group, with links to the actions.
-fn topics_table(group: &str, lags: &[(&str, i64)]) -> impl Render {
-    Table::of(lags)
-        .text("Topic", |(topic, _)| topic_link(topic))
-        .number("Lag", |(_, lag)| *lag)
-        .whole("Actions", |(topic, _)| {
-            let both = [("group", group), ("topic", *topic)];
-            // The retry topic has no actions: it only contains failed messages that will be delivered again.
-            html! {
-                @if !topic.starts_with(name::RETRY_PREFIX) {
-                    (button("Reset", &address("/reset-group", &both)))
-                    (button("Skip all", &address("/skip-messages", &both)))
-                }
+/// The topics of a group.
+fn topics_table(group: &str, lags: &[(String, Lag)], fields: &Fields) -> impl Render {
+    let table = Table::of(lags).text("Topic", |(topic, _)| topic_link(topic));
+    super::lag::columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
+        let both = [("group", group), ("topic", topic.as_str())];
+        // The retry topic has no actions: it only contains failed messages that will be delivered again.
+        html! {
+            @if !topic.starts_with(name::RETRY_PREFIX) {
+                (button("Reset", &address("/reset-group", &both)))
+                (button("Skip all", &address("/skip-messages", &both)))
             }
-        })
+        }
+    })
 }
 
 fn queue_name(queue: &MessageQueue) -> String {
@@ -186,22 +144,66 @@ fn has_nothing(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// A group's progress, and the errors of brokers that did not report it. Every broker set is asked: a group can have offsets and a lag
-/// where it has no retry topic.
-async fn progress_of(cx: &Context, group: &str) -> Result<(ConsumeStats, Vec<String>), Failure> {
+/// Every broker set is asked: a group can have offsets and a lag where it has no retry topic.
+async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut places = cx.places(None).await?;
     // A master comes before its slaves.
     places.dedup_by(|a, b| a.broker == b.broker);
-    let addrs: Vec<String> = places.into_iter().map(|place| place.addr).collect();
+    Ok(places.into_iter().map(|place| place.addr).collect())
+}
+
+/// A group's progress in each queue, and the errors of brokers that did not report it.
+async fn progress_of(
+    cx: &Context,
+    brokers: &[String],
+    group: &str,
+) -> Result<(ConsumeStats, Vec<String>), Failure> {
     let (parts, missing) = cx
-        .each(&addrs, |addr| cx.admin.consume_stats_at(addr, group, None))
+        .each(brokers, |addr| cx.admin.consume_stats_at(addr, group, None))
         .await?;
     let mut all = ConsumeStats::default();
     for (_, part) in parts {
-        all.consume_tps += part.consume_tps;
         all.offset_table.extend(part.offset_table);
     }
     Ok((all, missing))
+}
+
+/// The actions that move or delete a group are rare and dangerous, so the page shows them only on request.
+fn is_managing(fields: &Fields) -> bool {
+    fields.optional("manage").is_some()
+}
+
+fn buttons(group: &str, fields: &Fields) -> Markup {
+    let page = |manage: &str| address("/group", &[("name", group), ("manage", manage)]);
+    html! {
+        div.actions {
+            @if is_managing(fields) {
+                (super::settings::buttons("group", group))
+                a.button href=(page("")) { "Hide the actions" }
+            } @else {
+                (button("Edit", &address("/edit-group", &[("group", group)])))
+                a.button href=(page("on")) { "Reset, skip or delete…" }
+            }
+        }
+    }
+}
+
+fn warning(lag: &GroupLag) -> Markup {
+    let details = html! { p { (lag.total.sentence()) } };
+    html! {
+        @if lag.is_paused { (banner("warn", "The group is paused.", details)) }
+        @else if lag.is_late(LATE_AFTER) { (banner("warn", "The group stays behind.", details)) }
+    }
+}
+
+fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
+    let trend = lag.trend().map(|_| lag.trend_text().to_owned());
+    html! {
+        (tile("Lag", total(lag.messages, is_complete), trend))
+        (tile("Lag time", html! { (lag.time_text()) }, Some("of the oldest message".to_owned())))
+        (tile("In per second", html! { (lag.in_text()) }, None))
+        (tile("Out per second", html! { (lag.out_text()) }, None))
+    }
 }
 
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -212,7 +214,11 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Err(Failure::Client(error)) if has_nothing(&error) => FullConsumerConnection::default(),
         Err(failure) => return Err(failure),
     };
-    let (progress, missing) = progress_of(cx, group).await?;
+    let brokers = broker_of_each_set(cx).await?;
+    let (progress, mut missing) = progress_of(cx, &brokers, group).await?;
+    let (mut lags, of_lag) = lag::read(cx, &brokers, Scope::Group(group)).await?;
+    missing.extend(of_lag);
+    let lag = lags.pop().unwrap_or_default();
     let is_complete = missing.is_empty() && site.absent_masters().await.is_empty();
     // A member that does not answer must not delay the page.
     let clients = match members.connection_set.is_empty() {
@@ -243,14 +249,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
 
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(behind(offsets)));
-    let mut topics = BTreeMap::<&str, i64>::new();
-    for (queue, offsets) in &queues {
-        let sum = topics.entry(&queue.topic).or_default();
-        *sum = sum.saturating_add(behind(offsets));
-    }
-    let lag = topics.values().copied().fold(0, i64::saturating_add);
-    let mut topics: Vec<(&str, i64)> = topics.into_iter().collect();
-    topics.sort_by_key(|(_, lag)| Reverse(*lag));
+    let mut topics = Vec::from_iter(lag.topics.clone());
+    topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
     let (topics, other_topics) = part_here("topics", &topics, fields);
     queues.retain(|(queue, _)| received.iter().all(|one| one.queue != **queue));
     let (queues, other_queues) = part_here("queues", &queues, fields);
@@ -265,7 +265,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         .text("Member", |(queue, _)| {
             clients.get(*queue).map_or("", String::as_str)
         })
-        .whole("Actions", |(queue, offsets)| {
+        .actions_if(is_managing(fields), |(queue, offsets)| {
             one_queue::links(group, queue, offsets.consumer_offset, behind(offsets) > 0)
         });
     let samples = site.samples.borrow();
@@ -273,17 +273,17 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let line = [("lag", "", samples.groups.of(group).unwrap_or(&unread))];
     let dead_total = total(dead, is_complete && uncounted.is_empty());
     let body = html! {
+        (warning(&lag))
         dl.figures {
-            (tile("Lag", total(lag, is_complete), None))
+            (lag_tiles(&lag.total, is_complete))
             (tile("Members", html! { (members.connection_set.len()) }, None))
-            (tile("Consumed per second", html! { (format!("{:.1}", progress.consume_tps)) }, None))
             (tile("Dead letters", html! { @if dead > 0 { a href=(dead_letters::address_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
         }
-        div.actions { (super::settings::buttons("group", group)) }
+        (buttons(group, fields))
         (plot("Lag", &samples.times, &line))
         h2 #topics { "Topics" }
         @if topics.is_empty() { (empty("No broker has reported an offset or a subscription of this group.")) } @else {
-            (topics_table(group, topics))
+            (topics_table(group, topics, fields))
             (other_topics)
         }
         (filters::of_group(attached.as_deref().unwrap_or_default()))

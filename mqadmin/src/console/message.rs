@@ -5,11 +5,13 @@ use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
 use minimq_client::internal::registered_broker_of;
 use minimq_protocol::body::MessageQueue;
+use minimq_protocol::internal::locate::GroupState;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::stored_due_ms;
 
+use super::locate::state_cell;
 use super::page::{
     Fields, Page, Table, address, badge, count, empty, facts, group_link, number, part_below,
     topic_link,
@@ -20,6 +22,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::body::View;
 use crate::queries::fate::{Failed, failed};
+use crate::queries::locate::group_states;
 use crate::queries::one_queue::message_at;
 use crate::text;
 
@@ -122,7 +125,8 @@ fn body(message: &Delivery, fields: &Fields) -> Markup {
     }
 }
 
-fn state(track: &MessageTrack, failed: Option<Failed>) -> Markup {
+/// The `states` that the broker has sent count, and the track stands in where it has sent none.
+fn state(track: &MessageTrack, failed: Option<Failed>, states: &[GroupState]) -> Markup {
     let (kind, word) = match track.state {
         _ if failed == Some(Failed::DeadLetter) => ("bad", "failed: it is a dead letter"),
         _ if failed == Some(Failed::Retried) => ("warn", "failed: it was sent back for a retry"),
@@ -134,7 +138,10 @@ fn state(track: &MessageTrack, failed: Option<Failed>) -> Markup {
         TrackState::Unknown => ("", "unknown"),
     };
     html! {
-        (badge(kind, word))
+        @match states.iter().find(|state| state.group == track.group) {
+            Some(state) => (state_cell(state)),
+            None => (badge(kind, word)),
+        }
         @if let Some(error) = &track.error { br; (sentence(error)) }
     }
 }
@@ -168,6 +175,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             (failed(&site.cx, &message, &track).await, track)
         })
         .await;
+    let states = group_states(&site.cx, &message).await;
     let facts_of = [
         ("Id", html! { (message.id()) }),
         (
@@ -217,7 +225,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             @if tracks.is_empty() { (empty("No group consumes the topic.")) } @else {
                 (Table::of(&tracks)
                     .text("Group", |(_, track)| group_link(&track.group))
-                    .text("State", |(failed, track)| state(track, *failed)))
+                    .text("State", |(failed, track)| state(track, *failed, &states)))
                 (other_groups)
             }
         }

@@ -28,7 +28,7 @@ pub(super) struct Line {
 }
 
 /// The address of the message's page: by queue and offset; by the broker's id if the queue is unknown.
-fn link(message: &Delivery) -> String {
+pub(super) fn link(message: &Delivery) -> String {
     let (queue, record) = (message.queue(), message.record());
     if queue.broker_name.is_empty() {
         let id = message.offset_id();
@@ -38,7 +38,7 @@ fn link(message: &Delivery) -> String {
     message_address(record.topic(), &queue.broker_name, id, offset)
 }
 
-fn preview(body: &str) -> String {
+pub(super) fn preview(body: &str) -> String {
     let mut letters = body.chars();
     let mut preview: String = letters.by_ref().take(PREVIEW).collect();
     if letters.next().is_some() {

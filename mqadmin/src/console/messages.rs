@@ -8,7 +8,7 @@ use minimq_client::admin::{Expression, MessageLookup};
 use minimq_protocol::name;
 
 use super::message_list::{Line, Listed, Place, SHOWN, table_of};
-use super::page::{Fields, Page, empty, group_link, topic_link};
+use super::page::{Fields, Page, address, empty, group_link, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
@@ -138,6 +138,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         p { @match dead { Some(group) => { "Group " (group_link(group)) } None => { "Topic " (topic_link(topic)) } } }
         (form(fields, has_name))
         (found.state)
+        @if let Some(key) = fields.optional("key") {
+            p { a href=(address("/find", &[("key", key), ("topic", topic)])) { "Search timed messages, retries and dead letters too" } }
+        }
         @if !found.lines.is_empty() { (table_of(&found.lines)) } @else if found.next_step.is_none() { (empty("No message found.")) }
         @if let Some((text, older)) = &found.older { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
     };

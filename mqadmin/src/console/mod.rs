@@ -9,6 +9,8 @@ mod filters;
 mod forms;
 mod groups;
 mod guard;
+mod lag;
+mod locate;
 mod logins;
 mod message;
 mod message_list;
@@ -35,6 +37,7 @@ mod timers;
 mod tokens;
 mod topics;
 mod trace;
+mod users;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::mpsc;

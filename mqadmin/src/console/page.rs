@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, Render, html};
 
-use super::prose::{advice, plain, sentence, with_code};
+use super::prose::{advice, plain, problem, sentence, with_code};
 use crate::failure::{Failure, FailureKind};
 use crate::period::Period;
 use crate::queries::ranking::Order;
@@ -21,13 +21,14 @@ const REFRESH: u32 = 10;
 const MOST_NOTICES: usize = 5;
 
 /// The navigation bar.
-const TABS: [(&str, &str); 8] = [
+const TABS: [(&str, &str); 9] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
     ("/dead-letters", "Dead letters"),
     ("/filters", "Filters"),
     ("/quotas", "Quotas"),
+    ("/users", "Users"),
     ("/replication", "Replication"),
     ("/diagnosis", "Diagnosis"),
 ];
@@ -97,7 +98,7 @@ impl Page {
             _ => ("502 Bad Gateway", "The cluster refused the request"),
         };
         let body = html! {
-            p.problem role="alert" { (sentence(&failure.to_string())) }
+            p.problem role="alert" { (problem(failure)) }
             @if let Some(advice) = advice(failure) { p { b { "What to try: " } (with_code(advice)) "." } }
         };
         Self {
@@ -142,6 +143,9 @@ impl Page {
                                 a href=(path) aria-current=[(path == self.tab).then_some("page")] { (name) }
                             }
                         }
+                        form role="search" action="/find" {
+                            input type="search" name="key" aria-label="Find a message by key" placeholder="Find a message by key";
+                        }
                     }
                     main #content tabindex="-1" {
                         div.title {
@@ -181,6 +185,10 @@ impl Fields {
         let fields = form_urlencoded::parse(text)
             .map(|(name, value)| (name.into_owned(), value.replace("\r\n", "\n")));
         Self(fields.collect())
+    }
+
+    pub(super) fn only(name: &str, value: &str) -> Self {
+        Self(vec![(name.to_owned(), value.to_owned())])
     }
 
     /// The value as it was entered; empty if the field is missing.
@@ -378,6 +386,14 @@ impl<'r, T> Table<'r, T> {
     /// Text that should stay on one line: times, addresses.
     pub(super) fn whole<C: Render>(self, heading: &'static str, cell: impl Fn(&'r T) -> C) -> Self {
         self.column(heading, Some("whole"), cell)
+    }
+
+    pub(super) fn actions_if(self, is_shown: bool, buttons: impl Fn(&'r T) -> Markup) -> Self {
+        if is_shown {
+            self.whole("Actions", buttons)
+        } else {
+            self
+        }
     }
 
     /// A column that is aligned as numbers are.

@@ -32,6 +32,7 @@ pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
             move_in_queue(cx, fields, kind).await
         }
+        Kind::Retention => super::retention::change(cx, fields).await,
         Kind::Recall => recall(cx, fields).await,
         Kind::Settings(Change::EditTopic) => edit_topic(cx, fields).await,
         Kind::Settings(Change::DeleteTopic) => delete_topic(cx, fields).await,

@@ -59,6 +59,14 @@ pub(super) fn sentence(message: &str) -> Markup {
     with_code(&text)
 }
 
+/// A failure, in the words that a terminal gets.
+pub(super) fn problem(failure: &Failure) -> Markup {
+    sentence(&match failure {
+        Failure::Client(error) => crate::wording::plain(error),
+        other => other.to_string(),
+    })
+}
+
 /// What a visitor can try.
 pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
     match failure {

@@ -1,13 +1,23 @@
-//! The part of a topic's page that shows how far back the topic reaches, and where its messages are.
+//! A topic's retention: the part of its page that shows how far back it reaches, and the action that changes its time.
 
 use maud::{Markup, html};
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
 
-use super::page::{MAX_WAIT, Table, count, time};
+use super::forms::{CLUSTER, RETENTION, UNSET};
+use super::page::{Fields, MAX_WAIT, Table, banner, count, time, topic_link};
+use super::prose::sentence;
+use super::results::Done;
+use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::risks::Caller;
+use crate::operations::shorter_time::Loss;
+use crate::operations::topics::TopicUpdate;
 use crate::queries::answers::is_foreign;
-use crate::text;
+use crate::queries::topics::is_of_brokers;
+use crate::target::Target;
+use crate::values::WrongValue;
+use crate::{text, when};
 
 /// The section, and notices about brokers that did not answer or whose archive fails.
 pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<String>), Failure> {
@@ -68,4 +78,104 @@ fn archive(status: &ArchiveStatus, kept: &TopicRetention) -> Markup {
             "not archived"
         }
     }
+}
+
+/// The change that a form asks for.
+struct NewTime<'f> {
+    topic: &'f str,
+    target: Target,
+    /// `None`: the brokers' time.
+    hours: Option<i64>,
+}
+
+fn hours(text: &str) -> Result<Option<i64>, WrongValue> {
+    if text == UNSET {
+        return Ok(None);
+    }
+    let with_unit = || i64::try_from(when::whole_hours(text)?).ok();
+    let hours = text.parse::<i64>().ok().or_else(with_unit);
+    let wrong = || {
+        WrongValue::new(
+            text,
+            "one or more whole hours, such as 36h or 30d, or default",
+        )
+    };
+    hours.filter(|hours| *hours > 0).map(Some).ok_or_else(wrong)
+}
+
+impl<'f> NewTime<'f> {
+    fn of(fields: &'f Fields) -> Result<Self, Failure> {
+        Ok(Self {
+            topic: fields.must("topic")?,
+            target: Target::of_cluster(Some(fields.must(CLUSTER.name)?)),
+            hours: fields.parse(RETENTION.name, hours)?,
+        })
+    }
+
+    fn attribute_change(&self) -> String {
+        match self.hours {
+            Some(hours) => format!("+{}={hours}", RETENTION.name),
+            None => format!("-{}", RETENTION.name),
+        }
+    }
+
+    fn text(&self) -> String {
+        self.hours
+            .map_or_else(|| "the brokers' default time".to_owned(), text::hours)
+    }
+
+    /// Returns what was not done.
+    async fn apply(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        if is_of_brokers(self.topic, &cx.places(None).await?) {
+            return Err(Failure::Usage(format!(
+                "topic {} belongs to the brokers; the console changes only your own topics",
+                self.topic
+            )));
+        }
+        let update = TopicUpdate {
+            caller: Caller::Console,
+            name: self.topic,
+            attributes: Some(self.attribute_change()),
+            patch: true,
+            only_existing: true,
+            ..TopicUpdate::default()
+        };
+        Ok(update.run(cx, &self.target).await?.missing)
+    }
+}
+
+pub(super) async fn consequence(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
+    let new = NewTime::of(fields)?;
+    // A dry run makes the checks of `topic alter`, and collects its warnings.
+    let common = CommonArgs {
+        dry_run: true,
+        timeout: cx.common.timeout,
+        ..CommonArgs::default()
+    };
+    let cx = &Context::new(cx.client.clone(), common.into());
+    new.apply(cx).await?;
+    let brokers = new.target.serving(cx, new.topic).await?;
+    let change = new.attribute_change();
+    let previews = cx.all(&brokers, |addr| {
+        cx.admin.preview_attributes(addr, new.topic, &change)
+    });
+    let mut loss = Loss::of(&brokers, previews.await);
+    let unreached = cx.reach.take_unreached();
+    loss.is_unknown |= !unreached.is_empty();
+    let details = html! {
+        ul { @for line in loss.by_broker.iter().chain(&unreached) { li { (sentence(line)) } } }
+    };
+    Ok(html! {
+        p { "Topic " (topic_link(new.topic)) " will keep its messages for " b { (new.text()) } "." }
+        @if let Some(summary) = loss.summary() { (banner("bad", &format!("{summary}."), details)) }
+        @for warning in cx.reach.take_warnings() { p { b { "Note: " } (sentence(&warning)) } }
+    })
+}
+
+pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let new = NewTime::of(fields)?;
+    let missing = new.apply(cx).await?;
+    let done =
+        html! { "Topic " (topic_link(new.topic)) " now keeps its messages for " (new.text()) "." };
+    Ok(Done::new(done).missing(missing))
 }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 
 use super::message_list::{Line, Listed, SHOWN, table_of};
-use super::page::{Fields, Page, address, count, empty, number, topic_link};
+use super::page::{Fields, MAX_WAIT, Page, address, count, empty, number, topic_link};
+use super::prose::problem;
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
 use crate::queries::search::{Found, Search, Stop, readable};
@@ -24,6 +25,8 @@ const MAX_QUEUES: usize = 1024;
 /// The live tail examines this many messages, at this interval in seconds.
 const TAIL_LIMIT: i64 = 10_000;
 const TAIL_INTERVAL: u32 = 2;
+/// The number of messages on a topic's page.
+const NEWEST: usize = 5;
 /// The query fields that select messages, other than by time.
 const LIVE: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
 
@@ -46,7 +49,12 @@ pub(super) fn with_selection(path: &str, fields: &Fields, more: &[(&str, &str)])
     address(path, &[&kept, more].concat())
 }
 
-async fn step(site: &Site, fields: &Fields, limit: i64) -> Result<Found<Line>, Failure> {
+async fn step(
+    site: &Site,
+    fields: &Fields,
+    max: usize,
+    limit: i64,
+) -> Result<Found<Line>, Failure> {
     let selection = selection(fields)?;
     let broker = fields.get("broker");
     let id = fields.parse_optional("queue", integer::<i32>)?;
@@ -64,7 +72,7 @@ async fn step(site: &Site, fields: &Fields, limit: i64) -> Result<Found<Line>, F
     let search = Search {
         queues: &queues,
         selection: &selection,
-        max: SHOWN,
+        max,
         limit,
         resume: fields.get("resume"),
     };
@@ -94,7 +102,7 @@ pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Liste
     // Without a condition the first messages are all matches, so steps would only make the page short.
     let is_selective = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
     let most = if is_selective { limit / STEPS } else { limit };
-    let found = step(site, fields, most.clamp(1, limit - before)).await?;
+    let found = step(site, fields, SHOWN, most.clamp(1, limit - before)).await?;
     let searched = before.saturating_add(found.searched);
     let next = |searched: &str| {
         let own = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
@@ -132,9 +140,25 @@ pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Liste
     })
 }
 
+/// The newest messages of a topic, and notices. An account may see a topic's figures without the right to read it.
+pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, Vec<String>) {
+    let fields = Fields::only("topic", topic);
+    // The queues share the limit, so each is read only at its end.
+    let search = step(site, &fields, NEWEST, (queues * NEWEST) as i64);
+    match tokio::time::timeout(MAX_WAIT, search).await {
+        Ok(Ok(found)) if found.matches.is_empty() => (empty("No message yet."), found.missing),
+        Ok(Ok(found)) => (html! { (table_of(&found.matches)) }, found.missing),
+        Ok(Err(failure)) => (html! { p.empty { (problem(&failure)) } }, Vec::new()),
+        Err(_) => (
+            empty("The brokers did not send the messages in time."),
+            Vec::new(),
+        ),
+    }
+}
+
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.must("topic")?;
-    let (found, notices) = match step(site, fields, TAIL_LIMIT).await {
+    let (found, notices) = match step(site, fields, SHOWN, TAIL_LIMIT).await {
         Ok(found) => (Some((found.matches, found.stop)), found.missing),
         // The tail outlasts a restart or a failover.
         Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),

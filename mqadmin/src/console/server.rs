@@ -131,6 +131,8 @@ async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Fail
         "/topic" => topics::one(site, fields).await,
         "/messages" => messages::list(site, fields).await,
         "/message" => message::one(site, fields).await,
+        "/find" => Ok(super::locate::page(site, fields).await),
+        "/users" => super::users::list(site, fields).await,
         "/trace" => super::trace::page(site, fields).await,
         "/tail" => super::search::tail(site, fields).await,
         "/timers" => super::timers::list(site, fields).await,

@@ -46,7 +46,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         p { "Topic " (topic_link(topic)) }
         (form)
         @if messages.is_empty() { (empty("No timed message found.")) } @else { (table) }
-        @if messages.len() > SHOWN { p.dim { "These are the next " (SHOWN) ". " code { "mqadmin timerList" } " shows more." } }
+        @if messages.len() > SHOWN { p.dim { "These are the next " (SHOWN) ". " code { "mqadmin timer list" } " shows more." } }
     };
     Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(missing))
 }

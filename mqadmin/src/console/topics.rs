@@ -1,21 +1,23 @@
-//! The pages of topics: the list, and one topic with its queues and groups.
+//! The pages of topics: the list, and one topic with its newest messages, groups and queues.
 
 use std::cmp::Reverse;
 
-use maud::html;
+use maud::{Markup, html};
+use tokio::time::timeout;
 
 use super::forms::button;
 use super::page::{
-    Fields, MAX_WAIT, Page, Table, address, count, empty, group_link, is_found, number, part,
+    Fields, MAX_WAIT, Page, ROWS, Table, address, count, empty, group_link, is_found, number, part,
     part_below, sorting, tile, time, topic_link,
 };
-use super::reading;
+use super::search::newest;
 use super::search_form::name_search;
 use super::site::Site;
 use crate::failure::Failure;
-use crate::queries::ranking;
-use crate::queries::ranking::{Order, Total};
+use crate::queries::lag::{self, Scope};
+use crate::queries::ranking::{Order, SIZE_NOTE, TopicFigures, Total};
 use crate::queries::topics::{is_of_brokers, is_of_users};
+use crate::queries::{disk, ranking};
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
@@ -26,58 +28,76 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     topics.sort();
     let (order, orders) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept = ["q", "all", "sort"];
-    let (by_name, pages) = part(&topics, fields, "/topics", &kept);
-    // Another order needs the figures of all topics.
-    let asked = if order == Order::Name {
-        by_name
-    } else {
-        &topics
-    };
-    let (figures, missing) = ranking::topics(cx, asked, order, MAX_WAIT).await;
-    let (shown, _) = part(&figures, fields, "/topics", &kept);
+    let (figures, missing) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
+    let (shown, pages) = part(&figures, fields, "/topics", &kept);
     let table = Table::of(shown)
         .text("Topic", |one| topic_link(one.topic))
         .number("Queues", |one| Some(one.total.as_ref()?.queues as i64))
         .number("Messages", |one| Some(one.total.as_ref()?.messages))
-        .right("Received/s", |one| {
+        .right("Stored", |one| {
+            one.total.as_ref().map(Total::size_text).unwrap_or_default()
+        })
+        .right("In/s", |one| {
             html! { @if one.total.is_some() { (format!("{:.1}", one.rate)) } }
         })
         .number("Largest lag", |one| one.total.as_ref().map(|_| one.lag))
+        .right("Lag time", |one| one.slowest.time_text())
         .whole("Last message", |one| {
             html! { @if let Some(total) = &one.total { (time(total.last_ms)) } }
         });
+    let forecasts = timeout(MAX_WAIT, disk::forecasts(cx))
+        .await
+        .unwrap_or_default();
     let with_all = html! {
         label { input type="checkbox" name="all" value="1" checked[all]; " with system topics" }
     };
     let body = html! {
+        @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.sentence()) } }
         (name_search("/topics", fields, "Topic name", with_all))
         div.actions { span { (count(topics.len() as i64, "topic")) } (orders) a.button href="/create-topic" { "Create a topic" } }
         @if shown.is_empty() { (empty("No topic found.")) } @else { (table) }
         (pages)
+        p.note { (SIZE_NOTE) }
     };
     Ok(Page::new("/topics", "Topics", body).notices(missing))
+}
+
+fn tiles(total: &Total, figures: Option<&TopicFigures<'_>>) -> Markup {
+    let known = figures.and_then(|figures| Some((figures.total.as_ref()?, figures.rate)));
+    html! {
+        dl.figures {
+            (tile("Messages", html! { (number(total.messages)) }, None))
+            @if let Some((stored, rate)) = known {
+                (tile("Stored", html! { (stored.size_text()) }, Some("an estimate".to_owned())))
+                (tile("In per second", html! { (format!("{rate:.1}")) }, None))
+            }
+            (tile("Queues", html! { (number(total.queues as i64)) }, None))
+            (tile("Last message", html! { small { (time(total.last_ms)) } }, None))
+        }
+    }
 }
 
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.must("name")?;
     let stats = cx.admin.topic_stats(topic).await?;
-    let mut missing = Vec::new();
-    let mut report = |failure: Failure| missing.push(failure.describe());
-    let groups = cx.admin.groups_of_topic(topic).await;
-    let mut groups = groups
-        .map_err(|error| report(error.into()))
-        .unwrap_or_default();
     let masters = cx.master_addrs().await?;
-    let progress = reading::groups(cx, &masters, Some(topic)).await;
-    let (progress, unknown) = progress.map_err(report).unwrap_or_default();
-    let behind = |group: &String| progress.get(group).map(|progress| progress.behind);
-    groups.sort_by_cached_key(|group| (Reverse(behind(group)), group.clone()));
+    let groups = lag::read(cx, &masters, Scope::Topic(topic)).await;
+    let (mut groups, mut missing) =
+        groups.unwrap_or_else(|failure| (Vec::new(), vec![failure.describe()]));
+    groups.sort_by_key(|group| Reverse(group.total.messages));
+    // Brokers know no lag of a group that broadcasts.
+    let mut others = cx.admin.groups_of_topic(topic).await.unwrap_or_default();
+    others.retain(|other| lag::is_shown(other) && groups.iter().all(|group| group.group != *other));
     let lists = ["name", "groups", "queues"];
     let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/topic", &lists);
     let (retention, of_archives) = super::retention::section(cx, topic).await?;
     missing.extend(of_archives);
-    let total = Total::of(&stats);
+    let names = [topic.to_owned()];
+    let (figures, of_figures) = ranking::topics(cx, &names, Order::Name, MAX_WAIT).await;
+    missing.extend(of_figures);
+    let (newest, of_newest) = newest(site, topic, stats.offset_table.len()).await;
+    missing.extend(of_newest);
     let places = cx.places(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, other_queues) = part_below(Some("queues"), &queues, fields, "/topic", &lists);
@@ -95,30 +115,33 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         .number("Next offset", |(_, ends)| ends.max_offset)
         .whole("Last message", |(_, ends)| time(ends.last_update_timestamp));
     let lags = Table::of(groups)
-        .text("Group", |group| group_link(group))
-        .right("Lag", |group| behind(group).map_or("–".to_owned(), number));
+        .text("Group", |group| group_link(&group.group))
+        .right("Members", super::lag::members);
+    let lags = super::lag::columns(lags, |group| &group.total);
     let body = html! {
-        dl.figures {
-            (tile("Messages", html! { (number(total.messages)) }, None))
-            (tile("Queues", html! { (number(total.queues as i64)) }, None))
-            (tile("Last message", html! { small { (time(total.last_ms)) } }, None))
-        }
+        (tiles(&Total::of(&stats), figures.first()))
         div.actions {
             a.button.main href=(address("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(address("/tail", &[("topic", topic)])) { "Live tail" }
             a.button href=(address("/timers", &[("topic", topic)])) { "Timed messages" }
             (button("Send a test message", &address("/send-message", &[("topic", topic)])))
-            @if !is_of_brokers(topic, &places) { (super::settings::buttons("topic", topic)) }
+            @if !is_of_brokers(topic, &places) {
+                (button("Change the retention", &address("/edit-retention", &[("topic", topic)])))
+                (super::settings::buttons("topic", topic))
+            }
         }
+        h2 #newest { "Newest messages" }
+        (newest)
         h2 #groups { "Consumer groups" }
-        @if groups.is_empty() { (empty("No group is known to consume this topic.")) } @else { (lags) }
+        @if !groups.is_empty() { (lags) } @else if others.is_empty() { (empty("No group is known to consume this topic.")) }
         (other_groups)
+        @if !others.is_empty() {
+            p { (count(others.len() as i64, "group")) " without a known lag:" @for group in others.iter().take(ROWS) { " " (group_link(group)) } }
+        }
         (retention)
         h2 #queues { "Queues" }
         (queues)
         (other_queues)
     };
-    Ok(Page::new("/topics", format!("Topic {topic}"), body)
-        .notices(missing)
-        .notices(unknown))
+    Ok(Page::new("/topics", format!("Topic {topic}"), body).notices(missing))
 }

@@ -45,36 +45,60 @@ where
     if !question::is_wanted(&cx.common) {
         return Ok(());
     }
-    let mut is_shorter = false;
-    let mut is_unknown = false;
-    let mut messages = 0i64;
-    for (addr, answer) in brokers.iter().zip(cx.all(brokers, preview).await) {
-        match answer {
-            Ok(preview) if preview.topics == 0 => {}
-            Ok(preview) => {
-                is_shorter = true;
-                messages = messages.saturating_add(preview.messages);
-                warn(&format!(
-                    "{addr}: {} would keep messages for {} instead of {}",
-                    text::count(preview.topics, "topic"),
-                    text::hours(preview.new_hours),
-                    text::hours(preview.old_hours)
-                ));
-            }
-            Err(error) => {
-                is_unknown = true;
-                warn(&Failure::describe_error_at(addr, &error));
+    let loss = Loss::of(brokers, cx.all(brokers, preview).await);
+    for line in &loss.by_broker {
+        warn(line);
+    }
+    loss.summary()
+        .map_or(Ok(()), |summary| question::ask(&summary))
+}
+
+/// What a change of a time would remove.
+#[derive(Default)]
+pub(crate) struct Loss {
+    /// A line for each broker at which a time gets shorter, or which cannot tell.
+    pub(crate) by_broker: Vec<String>,
+    pub(crate) is_unknown: bool,
+    messages: i64,
+}
+
+impl Loss {
+    pub(crate) fn of(
+        brokers: &[String],
+        previews: Vec<Result<PreviewExpiryResponse, Error>>,
+    ) -> Self {
+        let mut loss = Self::default();
+        for (addr, answer) in brokers.iter().zip(previews) {
+            match answer {
+                Ok(preview) if preview.topics == 0 => {}
+                Ok(preview) => {
+                    loss.messages = loss.messages.saturating_add(preview.messages);
+                    loss.by_broker.push(format!(
+                        "{addr}: {} would keep messages for {} instead of {}",
+                        text::count(preview.topics, "topic"),
+                        text::hours(preview.new_hours),
+                        text::hours(preview.old_hours)
+                    ));
+                }
+                Err(error) => {
+                    loss.is_unknown = true;
+                    loss.by_broker
+                        .push(Failure::describe_error_at(addr, &error));
+                }
             }
         }
+        loss
     }
-    if is_unknown {
-        question::ask("A shorter time removes messages, and not every broker can tell how many")
-    } else if is_shorter {
-        question::ask(&format!(
-            "This removes {}",
-            text::count(messages, "message")
-        ))
-    } else {
-        Ok(())
+
+    /// `None` if no time gets shorter.
+    pub(crate) fn summary(&self) -> Option<String> {
+        if self.is_unknown {
+            return Some(
+                "A shorter time removes messages, and not every broker can tell how many"
+                    .to_owned(),
+            );
+        }
+        let is_shorter = !self.by_broker.is_empty();
+        is_shorter.then(|| format!("This removes {}", text::count(self.messages, "message")))
     }
 }

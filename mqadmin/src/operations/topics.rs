@@ -329,6 +329,10 @@ impl TopicUpdate<'_> {
         else {
             return Ok(());
         };
+        // The console has asked in the browser. It may run on a terminal at which nobody sits.
+        if self.caller == Caller::Console {
+            return Ok(());
+        }
         if is_set_down && question::is_wanted(&cx.common) {
             return question::ask(
                 "A shorter time removes messages, and a set that is down cannot tell how many",

@@ -1,0 +1,94 @@
+//! The page that finds the messages with a key in all topics.
+
+use maud::{Markup, html};
+use minimq_protocol::internal::locate::{Consumption, GroupState, Stage};
+
+use super::message_list::{link, preview};
+use super::page::{Fields, Page, ROWS, Table, badge, count, empty, group_link, topic_link};
+use super::search::selection;
+use super::search_form::{input, search_form};
+use super::site::Site;
+use crate::failure::Failure;
+use crate::queries::locate::{KeyMatches, KeySearch, Located, consumption_text};
+use crate::queries::shape::body_text;
+use crate::text;
+
+const TITLE: &str = "Find a message";
+
+pub(super) fn state_cell(state: &GroupState) -> Markup {
+    let kind = match state.state {
+        Consumption::Consumed | Consumption::ConsumedOnRetry => "good",
+        Consumption::Waiting | Consumption::InFlight | Consumption::Retrying => "warn",
+        Consumption::DeadLetter | Consumption::Discarded => "bad",
+        Consumption::Passed
+        | Consumption::FilteredOut
+        | Consumption::Broadcast
+        | Consumption::Unknown => "",
+    };
+    html! {
+        (badge(kind, consumption_text(state.state)))
+        @if !state.is_online { " " span.dim { "no member is connected" } }
+    }
+}
+
+fn card(located: &Located) -> Markup {
+    let Located {
+        message, location, ..
+    } = located;
+    let (groups, others) = location.groups.split_at(location.groups.len().min(ROWS));
+    let page = link(message);
+    html! {
+        section.card {
+            h2 { (topic_link(&location.topic)) ": " (located.stage_text()) }
+            p { code { (preview(&body_text(message.body()))) } }
+            p.note {
+                a href=(page) { "Stored " (text::time(message.stored_ms())) }
+                @if let Some(tag) = message.tag() { ", tag " bdi { (tag) } }
+                ", id " bdi { (message.id()) }
+            }
+            @if !groups.is_empty() {
+                (Table::of(groups).text("Group", |state| group_link(&state.group)).text("State", state_cell))
+            } @else if location.stage == Stage::Queued {
+                p.dim { "No group is known to consume this topic." }
+            }
+            @if !others.is_empty() { p { a href={ (page) "#groups" } { (count(others.len() as i64, "more group")) } } }
+        }
+    }
+}
+
+async fn search(site: &Site, key: &str, fields: &Fields) -> Result<KeyMatches, Failure> {
+    let search = KeySearch {
+        key,
+        topic: fields.optional("topic"),
+        selection: &selection(fields)?,
+        max: ROWS,
+    };
+    search.run(&site.cx).await
+}
+
+pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
+    let inputs = [
+        input("key", "Key, or the producer's id", "order-17"),
+        input("topic", "Topic", "all"),
+        input("since", "Stored since", "-2h"),
+        input("before", "Stored before", "2026-12-23 13:00"),
+    ];
+    let form = search_form("/find", fields, &[], &inputs, html! {});
+    let Some(key) = fields.optional("key") else {
+        let hint = empty("Enter a key to search topics, timed messages, retries and dead letters.");
+        return Page::new("", TITLE, html! { (form) (hint) });
+    };
+    let found = match search(site, key, fields).await {
+        Ok(found) => found,
+        Err(failure) => return Page::failed_form("", &failure, form),
+    };
+    let body = html! {
+        (form)
+        p role="status" {
+            (count(found.messages.len() as i64, "message")) " found."
+            @if found.is_cut { b { " There may be more: \"Stored before\" shows older ones." } }
+        }
+        @for located in &found.messages { (card(located)) }
+    };
+    Page::new("", TITLE, body).notices(found.missing)
+}

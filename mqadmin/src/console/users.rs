@@ -1,0 +1,117 @@
+//! The page of users and their rights. The brokers decide who may list them.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
+
+use super::page::{Fields, Page, Table, badge, count, empty, is_found, part};
+use super::search_form::name_search;
+use super::site::Site;
+use crate::cause::has_no_users;
+use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::settings::policy_type;
+
+/// What the page shows of a user. Brokers of RocketMQ also send its password.
+#[derive(PartialEq, Eq)]
+struct User {
+    name: String,
+    is_super: bool,
+    is_disabled: bool,
+    policies: Vec<PolicyInfo>,
+}
+
+/// A user, and the brokers that have it in this form.
+struct Row<'r> {
+    user: User,
+    brokers: Vec<&'r str>,
+}
+
+fn with_policies(users: Vec<UserInfo>, acls: Vec<AclInfo>) -> Vec<User> {
+    let mut policies = BTreeMap::from_iter(acls.into_iter().map(|acl| (acl.subject, acl.policies)));
+    let users = users.into_iter().map(|user| User {
+        is_super: user.user_type.as_deref() == Some("Super"),
+        is_disabled: user.user_status.as_deref() == Some("disable"),
+        policies: policies
+            .remove(&format!("User:{}", user.username))
+            .unwrap_or_default(),
+        name: user.username,
+    });
+    users.collect()
+}
+
+/// One row for each user, or several if brokers differ.
+fn merged(answers: Vec<(&str, Vec<User>)>) -> Vec<Row<'_>> {
+    let mut by_name = BTreeMap::<String, Vec<Row<'_>>>::new();
+    for (addr, users) in answers {
+        for user in users {
+            let rows = by_name.entry(user.name.clone()).or_default();
+            match rows.iter_mut().find(|row| row.user == user) {
+                Some(row) => row.brokers.push(addr),
+                None => rows.push(Row {
+                    user,
+                    brokers: vec![addr],
+                }),
+            }
+        }
+    }
+    by_name.into_values().flatten().collect()
+}
+
+fn rights(user: &User) -> Markup {
+    html! {
+        @if user.is_super { "All, as a Super user" }
+        @else if user.policies.iter().all(|policy| policy.entries.is_empty()) { "None" }
+        @else {
+            @for policy in &user.policies {
+                @for entry in &policy.entries {
+                    div {
+                        b { (entry.decision) } " " (entry.actions.join(", ")) " on " code { (entry.resource) }
+                        @if !entry.source_ips.is_empty() { " from " (entry.source_ips.join(", ")) }
+                        @if policy_type(policy) == "Default" { ", if no other rule fits" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+    let cx = &site.cx;
+    let masters = cx.master_addrs().await?;
+    let answers = cx.each(&masters, async |addr| {
+        let users = cx.admin.users(addr, None).await?;
+        Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
+    });
+    let (answers, missing) = match answers.await {
+        Err(Failure::Client(error)) if is_foreign(&error) || has_no_users(&error) => {
+            let body =
+                html! { p.empty { "Users are off. " code { "minimq node --key" } " has them." } };
+            return Ok(Page::new("/users", "Users", body));
+        }
+        answers => answers?,
+    };
+    let answered = answers.len();
+    let mut rows = merged(answers);
+    rows.retain(|row| is_found(&row.user.name, fields));
+    let names = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
+    let (shown, pages) = part(&rows, fields, "/users", &["q"]);
+    let table = Table::of(shown)
+        .text("User", |row| &row.user.name)
+        .text("Status", |row| {
+            html! {
+                @if row.user.is_disabled { (badge("warn", "disabled")) } @else { (badge("good", "enabled")) }
+                @if row.brokers.len() < answered { " only at " (row.brokers.join(", ")) }
+            }
+        })
+        .text("Rights", |row| rights(&row.user));
+    let body = html! {
+        (name_search("/users", fields, "User name", html! {}))
+        p { (count(names as i64, "user")) }
+        @if shown.is_empty() { (empty("No user found.")) } @else { (table) }
+        (pages)
+        p.dim { "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "." }
+    };
+    Ok(Page::new("/users", "Users", body).notices(missing))
+}
