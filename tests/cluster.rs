@@ -330,7 +330,7 @@ fn the_program_warns_of_slaves_that_do_not_connect() {
     let said = program.log();
     let warning = format!("the broker at {master} has 0 of 1 slaves after 10s");
     assert!(
-        said.contains(&warning) && said.contains("haStatus"),
+        said.contains(&warning) && said.contains("broker replicas"),
         "{said}"
     );
 }

@@ -4,10 +4,12 @@ use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::security_warnings;
 use minimq_protocol::internal::health::Impact::{self, Degraded, NotReady, Warning};
-use minimq_protocol::internal::health::{Problem, ProblemKind as Kind, ProblemList};
+use minimq_protocol::internal::health::{
+    DEPLOYMENT, Problem, ProblemKind as Kind, ProblemList, SYNC_MICROS,
+};
 use minimq_protocol::perm;
-use minimq_store::Shut;
-use minimq_store::internal::{deleted_log_file, disk_warning, log_losses};
+use minimq_store::internal::{deleted_log_file, disk_warning, log_losses, sync_monitor};
+use minimq_store::{AppendError, Shut};
 
 use crate::base::name_servers_of;
 use crate::ha::{Sickness, rival_text};
@@ -50,6 +52,18 @@ impl Broker {
         self.check_other_parts(&mut problems);
         self.check_risks(&mut problems);
         problems
+    }
+
+    /// The entries of the runtime table for this broker's row among the nodes. None waits for the disk.
+    pub(crate) fn node_fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = Vec::new();
+        if let Some(deployment) = self.role.deployment() {
+            fields.push((DEPLOYMENT, deployment.to_field()));
+        }
+        if let Some(time) = sync_monitor(&self.store).latest_time() {
+            fields.push((SYNC_MICROS, time.as_micros().to_string()));
+        }
+        fields
     }
 
     fn check_essential_parts(&self, problems: &mut ProblemList, impact: Impact) {
@@ -123,23 +137,30 @@ impl Broker {
     pub(crate) fn why_no_messages(&self) -> Option<Problem> {
         let config = self.config.get();
         let gate = self.store.log_store().gate();
+        let effect = if config.is_slave() {
+            "copying has stopped"
+        } else {
+            "sends are refused"
+        };
         let refused = |impact, why: &dyn std::fmt::Display| {
             Some(Problem::new(
                 impact,
                 Kind::Sends,
-                format!("no messages are taken: {why}"),
+                format!("{effect}: {why}"),
             ))
         };
         if config.is_slave() {
             return match gate.check_replica() {
+                Err(AppendError::Refused(why)) => refused(NotReady, &why),
                 Err(error) => refused(NotReady, &error),
                 Ok(()) => self.why_no_copy(),
             };
         }
         if let Err(error) = gate.check() {
             return match gate.shut() {
-                Some((Shut::FewCopies, _)) => refused(self.impact_of_absent_members(), &error),
-                _ => refused(NotReady, &error),
+                Some((Shut::FewCopies, why)) => refused(self.impact_of_absent_members(), &why),
+                Some((_, why)) => refused(NotReady, &why),
+                None => refused(NotReady, &error),
             };
         }
         if let Some(why) = minimq_store::internal::lack_of_room(&self.store) {
@@ -154,7 +175,7 @@ impl Broker {
         }
         (self.clock.now_ms() < opens).then(|| {
             let reason =
-                format!("no messages are taken before {opens} (startAcceptSendRequestTimeStamp)");
+                format!("sends are refused before {opens} (startAcceptSendRequestTimeStamp)");
             Problem::new(NotReady, Kind::Sends, reason)
         })
     }

@@ -6,7 +6,7 @@ use minimq_common::acl::internal::CatalogUsers;
 use minimq_common::config::Config;
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::internal::catalog::sets::Standing;
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::internal::health::{Deployment, ProblemList};
 use tokio::sync::watch;
 
 use crate::base::{Environment, StartError};
@@ -48,9 +48,9 @@ pub async fn start_in_node(
     Ok(running)
 }
 
-/// Tells a broker that its node's list has no other machine.
-pub fn declare_lone_node(running: &Running) {
-    running.broker.role.declare_lone_node();
+/// Tells a broker in which `minimq` it runs.
+pub fn declare_deployment(running: &Running, deployment: Deployment) {
+    running.broker.role.declare_deployment(deployment);
 }
 
 /// All that is wrong with a broker.

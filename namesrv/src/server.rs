@@ -12,7 +12,7 @@ use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::internal::health::{Deployment, ProblemList};
 use minimq_remoting::{Server, ServerConfig, ServerHandle};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -70,8 +70,8 @@ pub struct Running {
 /// What a name server knows of the `minimq node` in which it runs.
 #[derive(Debug, Clone)]
 pub struct InNode {
-    /// A new set gets its master as soon as so many members have reported.
-    pub set_size: usize,
+    /// A new set gets its master as soon as all its peers have reported.
+    pub deployment: Deployment,
     /// What keeps the node from being ready.
     pub problems: watch::Receiver<ProblemList>,
 }
@@ -113,7 +113,7 @@ impl NameServer {
             users,
             node,
         } = embedding;
-        let set_size = node.as_ref().map(|node| node.set_size);
+        let set_size = node.as_ref().map(|node| node.deployment.peers.len());
         let keys = config.to_arc();
         let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(keys.kv_config_path.clone(), most)?;
@@ -151,6 +151,7 @@ impl NameServer {
             kv,
             access,
             has_broker_users,
+            deployment: node.as_ref().map(|node| node.deployment.clone()),
             node_problems: node.map(|node| node.problems),
             consensus,
             proxies: Mutex::default(),

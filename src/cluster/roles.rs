@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
-use minimq_broker::internal::{LocalBrokers, StoreAccess};
+use minimq_broker::internal::{LocalBrokers, StoreAccess, declare_deployment};
 use minimq_broker::{Broker, BrokerConfig};
+use minimq_protocol::internal::health::Deployment;
 use minimq_remoting::internal::LocalServer;
 
 use super::broker_keys::BrokerPlan;
@@ -120,13 +121,13 @@ impl Roles {
             .collect();
         if found.len() < masters {
             tracing::warn!(
-                "{} of {masters} masters are elected after {limit:?}; `mqadmin getSyncStateSet` shows which",
+                "{} of {masters} masters are elected after {limit:?}; `mqadmin broker elections` shows which",
                 found.len()
             );
         }
         for master in found.into_iter().filter(|one| in_sync(one) < slaves) {
             tracing::warn!(
-                "the broker at {} has {} of {slaves} slaves after {limit:?}; `mqadmin haStatus` tells why",
+                "the broker at {} has {} of {slaves} slaves after {limit:?}; `mqadmin broker replicas` tells why",
                 master.advertised(),
                 in_sync(master)
             );
@@ -315,6 +316,7 @@ impl ClusterBuilder {
         }
         let started = Broker::start_at(config, port, |_| {}).await;
         let running = started.map_err(|source| self.does_not_start(index, source))?;
+        declare_deployment(&running, Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)
     }

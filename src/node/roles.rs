@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_broker::BrokerConfig;
-use minimq_broker::internal::{LocalBrokers, declare_lone_node, start_in_node};
+use minimq_broker::internal::{LocalBrokers, declare_deployment, start_in_node};
 use minimq_common::config::{Config, Origin};
 use minimq_namesrv::internal::Ending;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
@@ -140,9 +140,7 @@ impl<'s> Roles<'s> {
         let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
         let started = start_in_node(config, self.problems.subscribe(), proxy).await;
         let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
-        if self.settings.place.peers.len() == 1 {
-            declare_lone_node(&running);
-        }
+        declare_deployment(&running, self.settings.deployment(&self.keys));
         self.local_brokers.add(&running);
         self.broker = Some(running);
         self.apply_copies();

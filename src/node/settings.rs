@@ -7,7 +7,7 @@ use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
 use minimq_client::{ClientTls, Credentials};
 use minimq_common::config::{Config, Section, Sources};
 use minimq_namesrv::internal::InNode;
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::internal::health::{Deployment, PeerAddresses, ProblemList};
 use minimq_remoting::address::own_ip;
 use tokio::sync::watch;
 
@@ -178,6 +178,23 @@ impl Settings<'_> {
         shared
     }
 
+    pub(super) fn deployment(&self, broker: &BrokerConfig) -> Deployment {
+        let mut deployment = Deployment::default();
+        deployment
+            .cluster
+            .clone_from(&broker.broker.broker_cluster_name);
+        deployment.set.clone_from(&self.place.set);
+        deployment.id = self.place.slot as i64;
+        for peer in &self.place.peers {
+            let mut addresses = PeerAddresses::default();
+            addresses.name = peer.name();
+            addresses.broker = peer.address_with(peer.ports().broker(0));
+            addresses.name_server = self.place.is_in_first_set().then(|| peer.address());
+            deployment.peers.push(addresses);
+        }
+        deployment
+    }
+
     pub(super) fn start_name_server(
         &self,
         broker: &BrokerConfig,
@@ -192,7 +209,7 @@ impl Settings<'_> {
             keeps_catalog: true,
             users: security::users_of(broker),
             node: Some(InNode {
-                set_size: place.peers.len(),
+                deployment: self.deployment(broker),
                 problems,
             }),
         };

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_common::config::Config;
+use minimq_protocol::internal::health::Deployment;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_store::{QueueOffset, Refusal as Shut, StoreError};
 use tokio::sync::{Notify, watch};
@@ -39,8 +40,8 @@ pub(crate) struct Role {
     pub(crate) is_quick: bool,
     /// It is about to stop, and must not be elected.
     pub(super) is_stopping: AtomicBool,
-    /// Its set is meant to have no other member.
-    is_lone_node: AtomicBool,
+    /// Empty in `mqbroker`.
+    deployment: std::sync::OnceLock<Deployment>,
     /// Held while actions are carried out.
     changing: tokio::sync::Mutex<()>,
     /// Held while a command promotes this broker.
@@ -111,7 +112,7 @@ impl Role {
             machine: Mutex::new(machine),
             is_quick: files.fails_over_quickly(keys),
             is_stopping: AtomicBool::new(false),
-            is_lone_node: AtomicBool::new(false),
+            deployment: std::sync::OnceLock::new(),
             files,
             changing: tokio::sync::Mutex::default(),
             promoting: tokio::sync::Mutex::default(),
@@ -187,16 +188,21 @@ impl Role {
         self.machine.lock().grant_lease(boot_time() + lease);
     }
 
-    /// A start counts as the grant of a lease, but a lone node has had no master that could rely on one.
-    pub(crate) fn declare_lone_node(&self) {
-        self.is_lone_node.store(true, Ordering::Relaxed);
-        if !self.is_known() {
+    pub(crate) fn declare_deployment(&self, deployment: Deployment) {
+        self.deployment.get_or_init(|| deployment);
+        // A start counts as the grant of a lease, but a lone node has had no master that could rely on one.
+        if self.is_lone_node() && !self.is_known() {
             self.release();
         }
     }
 
+    pub(crate) fn deployment(&self) -> Option<&Deployment> {
+        self.deployment.get()
+    }
+
     pub(crate) fn is_lone_node(&self) -> bool {
-        self.is_lone_node.load(Ordering::Relaxed)
+        self.deployment()
+            .is_some_and(|deployment| deployment.peers.len() == 1)
     }
 
     /// See [`Machine::release`].

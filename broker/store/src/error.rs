@@ -152,7 +152,7 @@ pub enum AppendError {
     #[error("another message of the batch was refused")]
     BatchRefused,
     /// SERVICE_NOT_AVAILABLE: see the refusal.
-    #[error("the store takes no messages: {0}")]
+    #[error("sends are refused: {0}")]
     Refused(Arc<Refusal>),
     /// CREATE_MAPEDFILE_FAILED: the next commit-log file could not be made in time.
     #[error("no next commit-log file: {0}")]

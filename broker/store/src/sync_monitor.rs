@@ -118,6 +118,18 @@ impl SyncMonitor {
         None
     }
 
+    /// The median of the latest syncs, however few or old they are. It is for display, and too weak for a verdict.
+    pub fn latest_time(&self) -> Option<Duration> {
+        let buckets = &self.0.lock().buckets;
+        let end = buckets.back()?.end;
+        let latest = buckets
+            .iter()
+            .filter(|bucket| bucket.end + MIN_WINDOW >= end);
+        let mut means = Vec::from_iter(latest.map(|bucket| bucket.total / bucket.syncs));
+        means.sort();
+        means.get(means.len() / 2).copied()
+    }
+
     /// Discards the times of the finished syncs.
     pub fn reset_times(&self) {
         self.0.lock().buckets.clear();

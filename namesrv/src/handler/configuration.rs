@@ -4,6 +4,7 @@ use minimq_common::config::{UpdateError, find_key};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::health::DEPLOYMENT;
 use minimq_remoting::Connection;
 
 use super::{Answered, Refusal, State, done};
@@ -65,6 +66,9 @@ impl State {
         let mut answer = done(request).with_body(self.config.export());
         for (name, value) in self.own_problems().to_fields() {
             answer.ext.push(name, &value);
+        }
+        if let Some(deployment) = &self.deployment {
+            answer.ext.push(DEPLOYMENT, &deployment.to_field());
         }
         answer
     }

@@ -23,7 +23,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::internal::health::{Deployment, ProblemList};
 use minimq_protocol::{Command, HeaderError, NoHeader};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -76,6 +76,7 @@ pub(crate) struct State {
     pub(crate) has_broker_users: bool,
     /// What keeps its node from being ready; `None` outside of `minimq node`.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
+    pub(crate) deployment: Option<Deployment>,
     /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.

@@ -11,6 +11,52 @@ pub const PROBLEMS: &str = "problems";
 pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
 /// The key in the runtime table of a node that has no peers.
 pub const IS_LONE_NODE: &str = "isLoneNode";
+/// The key in a broker's runtime table that has the usual duration of its latest syncs, in microseconds.
+pub const SYNC_MICROS: &str = "syncMicros";
+/// The field of a name server's answer, or the key in a broker's runtime table, that has a [`Deployment`].
+pub const DEPLOYMENT: &str = "deployment";
+
+body! {
+    /// The `minimq` in which a server runs. With it, tools can name the nodes that no longer answer.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct Deployment: Standard {
+        /// `brokerClusterName`.
+        cluster: String = "cluster";
+        /// The position of this node in `peers`, which is its `brokerId`.
+        id: i64 = "id";
+        /// The nodes of its set. Plain `minimq` has none.
+        peers: Vec<PeerAddresses> = "peers";
+        /// `brokerName`.
+        set: String = "set";
+    }
+}
+
+body! {
+    /// A node of `--peers`.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct PeerAddresses: Standard {
+        /// Its broker, unless that advertises another host.
+        broker: String = "broker";
+        /// As the list has it.
+        name: String = "name";
+        /// Only the nodes of the first set run one.
+        name_server: Option<String> = "nameServer";
+    }
+}
+
+impl Deployment {
+    /// The value of the field [`DEPLOYMENT`].
+    pub fn to_field(&self) -> String {
+        String::from_utf8_lossy(&self.to_wire()).into_owned()
+    }
+
+    /// `None` for a separate role, or a server of an earlier release.
+    pub fn from_field(field: Option<&str>) -> Option<Self> {
+        Self::from_json(field?.as_bytes()).ok()
+    }
+}
 
 wire_enum! {
     /// What a problem means for a server's clients. The worst comes first.

@@ -118,7 +118,7 @@ async fn by_default_a_full_disk_refuses_sends_and_loses_nothing() {
     until_held(&broker).await;
     assert!(!try_send(&broker, count).await);
     let names_both = |value: &String| {
-        value.contains("no messages are taken") && value.contains("archiveWhenDiskFull=HOLD")
+        value.contains("sends are refused") && value.contains("archiveWhenDiskFull=HOLD")
     };
     assert!(broker.figures().await.values().any(names_both));
     site.objects.set(Condition::Working);
