@@ -69,6 +69,8 @@ async fn the_first_page_has_the_totals_all_roles_and_the_age_of_its_sample() {
     for text in [
         "Topics 2 Consumer groups 4 Lag 41 in 1 group Dead letters 1 in 1 group Timed messages 2 and 1 in delay levels",
         "Group shipping is 41 messages behind, and has no members.",
+        "2 of 2 brokers run. Sends work, but are stored on one disk only.",
+        "Which groups are late? What fills the disk?",
         "Group audit has 1 dead letter.",
         "The plots get a sample every 1 s; the last complete sample was taken ",
         &format!("broker-b master {}", cluster.brokers()[1]),
@@ -96,7 +98,9 @@ async fn a_group_that_fell_behind_after_the_last_sample_is_shown() {
         !page.contains("No group is behind") && !page.contains("All is well"),
         "{page}"
     );
-    console.says("/group?name=late", "Lag 3 Members 0").await;
+    for text in ["Lag 3 Lag time", "Members 0"] {
+        console.says("/group?name=late", text).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,8 +110,8 @@ async fn a_stopped_broker_is_missed_and_leaves_a_gap_in_the_plots() {
     console.says("/", "Lag of all groups, peak 3").await;
     cluster.stop_role(Role::Broker(0)).await.unwrap();
     for text in [
-        "The cluster has problems. Broker set broker-a has no master",
-        &format!("Broker broker-a {} MISSING", cluster.brokers()[0]),
+        "The cluster has problems. 1 of 2 brokers runs. Sends to broker-a are refused: no master answers. Sends to broker-b work.",
+        &format!("broker-a – {} MISSING", cluster.brokers()[0]),
         "Lag unknown Dead letters unknown Timed messages unknown",
         "The lag is unknown",
         "no reading in unknown out unknown",

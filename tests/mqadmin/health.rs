@@ -1,14 +1,17 @@
 //! What `status`, `clusterDiagnose --check` and `clusterWait` say about servers that cannot do their jobs.
 
+use std::io::Write;
+
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::PullMessageRequest;
 use minimq_remoting::{Client, ClientConfig};
-use minimq_testkit::{Keys, LocalBroker, name_server, ports};
+use minimq_testkit::{Keys, LocalBroker, Mount, name_server, ports, skip};
 use serde_json::Value;
 
 use super::access::guarded;
 use super::support::{Lab, WAIT, bare, runtime};
+use super::terminal::on_terminal;
 
 /// Waits for an error of this kind that has these words. `--check` must fail then.
 fn error_found(name_server: &str, kind: &str, words: &str) {
@@ -87,6 +90,11 @@ fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     );
     assert!(run.err.contains("--access-key"), "{run:?}");
     error_found(lab.name_server(), "not examined", lab.broker(0));
+    let report = lab.line("cluster health --json").out;
+    assert!(
+        report.contains("Only an admin account can see whether sends work."),
+        "{report}"
+    );
     lab.ok("clusterWait");
     let signed = lab.json("status --access-key adminkey --secret-key admin-secret-1");
     assert_well(&signed);
@@ -194,6 +202,57 @@ fn two_problems_of_a_broker_are_two_findings() {
         status.contains("read-only") && status.contains("consumers are refused"),
         "{status}"
     );
+}
+
+#[test]
+fn a_full_disk_is_in_the_summary_and_is_one_finding() {
+    let Some(disk) = Mount::tmpfs() else {
+        return skip("no right to mount a tmpfs");
+    };
+    let (folder, runtime) = (tempfile::tempdir().unwrap(), runtime());
+    let server = runtime.block_on(async { name_server(&Keys::name_server(folder.path())) });
+    let addr = server.local_addr().to_string();
+    let keys = Keys::broker(disk.path()).set("namesrvAddr", &addr).with([
+        "brokerName=small",
+        "diskSpaceWarningLevelRatio=90",
+        "mappedFileSizeCommitLog=8388608",
+    ]);
+    let mut broker = runtime.block_on(LocalBroker::start(keys));
+    let health = || on_terminal(&addr, "cluster health", "", true).1;
+    WAIT.until("health", || {
+        health().contains("All is well: 1 broker checked.")
+    });
+
+    let mut other_file = tempfile::tempfile_in(disk.path()).unwrap();
+    while other_file.write_all(&[0; 4096]).is_ok() {}
+    let text = health();
+    assert!(
+        text.contains("The broker runs. Sends are refused: the disk of small is 100 % full."),
+        "{text}"
+    );
+    assert!(
+        text.contains("remedy: free disk space") && text.matches("remedy:").count() == 1,
+        "{text}"
+    );
+    drop(other_file);
+    runtime.block_on(broker.stop());
+}
+
+#[test]
+fn a_set_that_has_only_slaves_refuses_sends_while_another_works() {
+    let lab = Lab::start(&[], 1);
+    let (folder, runtime) = (tempfile::tempdir().unwrap(), runtime());
+    let keys = Keys::broker(folder.path())
+        .with(["brokerName=b", "brokerRole=SLAVE", "brokerId=1"])
+        .set("namesrvAddr", lab.name_server());
+    let mut slave = runtime.block_on(LocalBroker::start(keys));
+    error_found(lab.name_server(), "no master", "b has only slaves");
+    let report = lab.line("cluster health --json").out;
+    assert!(
+        report.contains("Sends to b are refused: no master answers. Sends to broker-a work."),
+        "{report}"
+    );
+    runtime.block_on(slave.stop());
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn counting_proxy(target: &str) -> (String, Arc<Mutex<Counts>>) {
 }
 
 #[test]
-fn a_command_has_one_connection_to_each_server() {
+fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() {
     let lab = lab_without_proxy();
     lab.topic("OneLine", 4);
     for group in 0..20 {
@@ -81,9 +81,9 @@ fn a_command_has_one_connection_to_each_server() {
         broker_counts.lock().unwrap().requests > 0
     });
     for (line, requests) in [
-        ("consumerProgress", 40),
-        ("clusterDiagnose", 40),
-        ("status", 40),
+        ("consumerProgress", 1..20),
+        ("clusterDiagnose", 10..20),
+        ("status", 3..20),
     ] {
         *name_counts.lock().unwrap() = Counts::default();
         *broker_counts.lock().unwrap() = Counts::default();
@@ -91,7 +91,7 @@ fn a_command_has_one_connection_to_each_server() {
         assert!([0, 4].contains(&run.status), "{line}: {run:?}");
         let (names, broker) = (*name_counts.lock().unwrap(), *broker_counts.lock().unwrap());
         assert_eq!((names.connections, broker.connections), (1, 1), "{line}");
-        assert!(broker.requests >= requests, "{line}: {broker:?}");
+        assert!(requests.contains(&broker.requests), "{line}: {broker:?}");
     }
 }
 

@@ -73,6 +73,11 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
             && !health.contains("start the other name servers")
     });
 
+    machines.assert_health(
+        "3 of 3 nodes run. Sends work, but may not survive the loss of a node.",
+        &[1],
+    );
+
     drop(fill);
     std::fs::remove_file(other_file).unwrap();
     machines.node(1).line(READY);

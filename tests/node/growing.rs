@@ -65,6 +65,10 @@ fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
     machines.start_all(&[0], "--key cluster.key");
     machines.ok("topic create T --queues 1");
     assert_says(&machines.ok("sendMessage -t T -p alone"), &["SEND_OK"]);
+    assert_says(
+        &machines.ok("cluster health --json"),
+        &["The node runs. Sends work, but are stored on one disk only."],
+    );
     for line in ["cluster health", "configCheck"] {
         let report = machines.ok(line);
         assert!(!report.contains("slave"), "{report}");
@@ -177,6 +181,12 @@ fn three_more_machines_join_as_a_second_set_and_take_the_users_of_the_first() {
     machines.assert_has("T", &["second"]);
 
     machines.node(4).stop();
+    machines.assert_health(
+        &format!(
+            "5 of 6 nodes run. Sends work, but those to {second} would not survive another loss."
+        ),
+        &[4],
+    );
     assert_says(
         &machines.refusal(4, &[3, 4, 5], "--key cluster.key"),
         &[&format!("belongs to the broker set {second}")],

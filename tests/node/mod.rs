@@ -3,6 +3,7 @@
 mod advertised;
 mod full_disk;
 mod growing;
+mod health;
 mod keys;
 mod mistakes;
 mod names;

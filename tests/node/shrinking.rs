@@ -34,10 +34,18 @@ fn three_nodes_become_five_and_three_again_and_then_survive_a_loss() {
     }
     wait_for_copies(&machines, "3");
     machines.eventually("topic produce T five");
+    machines.assert_health(
+        "5 of 5 nodes run. Sends work, and would survive the loss of 2 nodes.",
+        &[],
+    );
 
     for machine in [4, 3] {
         machines.node(machine).stop();
     }
+    machines.assert_health(
+        "3 of 5 nodes run. Sends work, but would not survive another loss.",
+        &[3, 4],
+    );
     restart_three(&mut machines, THREE);
     for id in [3, 4] {
         let removal = format!("cleanBrokerMetadata --brokerName broker-a -b {id}");

@@ -102,6 +102,10 @@ async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
     std::fs::write(&fault, "").unwrap();
     ward.send_until("another master takes sends", || true).await;
     ward.assert_names(master, "hangs");
+    ward.machines.assert_health(
+        "3 of 3 nodes run. Sends work, but may not survive the loss of a node.",
+        &[master],
+    );
     let probe = ward.probe(master);
     assert!(
         probe.status != 0 && !probe.out.contains("no master"),

@@ -1,11 +1,12 @@
-//! `clusterDiagnose`: finds problems of a cluster, and says why they matter and what to do. `groups` finds problems
-//! of consumer groups, `replicas` those of slaves.
+//! `cluster health`: shows the nodes of a cluster and its problems, with their effects and remedies.
 
 use clap::Args;
 use serde_json::json;
 
+use super::node_table;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, look};
 use crate::report::{Colour, Report};
 use crate::text;
@@ -32,6 +33,7 @@ struct ClusterDiagnoseArgs {
 
 async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     let Diagnosis {
+        state,
         brokers,
         findings: found,
         missing,
@@ -52,7 +54,13 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             json
         })
         .collect();
-    let mut report = Report::new(json!({ "brokers": brokers, "findings": json }));
+    let report = if dialect::is_plain() {
+        node_table::text(&state).line("")
+    } else {
+        Report::default()
+    };
+    let report = report.with_json(json!({ "brokers": brokers, "findings": json }));
+    let mut report = node_table::with_fields(report, &state);
     for one in &found {
         let (colour, mark) = match one.severity {
             Severity::Error => (Colour::Red, "ERROR"),
@@ -64,13 +72,16 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             .line(format!("  remedy: {}", one.remedy));
     }
     if found.is_empty() {
-        report = report.painted(
-            Colour::Green,
-            format!(
+        let checked = text::count(brokers, state.noun());
+        let line = match dialect::is_plain() {
+            true if missing.is_empty() => format!("All is well: {checked} checked."),
+            true => "No problem was found, but the check is incomplete.".to_owned(),
+            false => format!(
                 "{} looked at, nothing found",
                 text::count(brokers, "broker")
             ),
-        );
+        };
+        report = report.painted(Colour::Green, line);
     }
     let errors = found
         .iter()

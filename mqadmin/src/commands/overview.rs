@@ -6,18 +6,20 @@ use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
+use super::node_table;
 use super::repeat::repeat;
 use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Mode, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, version};
+use crate::queries::cluster::{ClusterState, Layout, NameServer};
+use crate::queries::diagnosis::of_servers;
 use crate::queries::health::Health;
-use crate::queries::overview::{
-    BrokerState, FilterServerState, broker_states, filter_server_states, name_server_states, size,
-};
+use crate::queries::overview::{BrokerState, FilterServerState, broker_states, size};
 use crate::queries::progress::{GroupProgress, all_groups};
-use crate::queries::proxies::{ProxyState, proxy_states};
+use crate::queries::proxies::ProxyState;
 use crate::reach::Needs;
 use crate::report::{Colour, Form, Report};
 use crate::text;
@@ -94,13 +96,15 @@ pub(super) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
 ];
 
 /// The columns of the text. The last one is only of interest where there are slaves.
-fn broker_columns(brokers: &[BrokerState]) -> &'static [Column<BrokerState>] {
+fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.place.id != 0);
-    &BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)]
+    let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
+    columns.retain(|(_, name, _)| !dialect::is_plain() || *name != "dispatchBehindBytes");
+    columns
 }
 
 /// Columns that are left out on a narrow screen.
-const BROKER_SPARE: &[&str] = &["#Cluster", "#Behind", "#Version"];
+pub(super) const BROKER_SPARE: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
 /// The groups that lag most.
 async fn busiest(cx: &Context, count: usize) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
@@ -132,12 +136,22 @@ const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
     ("", "topics", |one| same(json!(one.topics))),
     ("", "queues", |one| same(json!(one.queues))),
 ];
+
+/// Scripts count on the columns that a pipe gets.
+fn group_columns() -> Vec<Column<GroupProgress>> {
+    let mut columns = GROUP_COLUMNS.to_vec();
+    if dialect::is_plain() {
+        columns.push(("#Lag Time", "", |group| same(group.lag.time_text())));
+    }
+    columns
+}
+
 const GROUP_SPARE: &[&str] = &["#Version"];
 
-const NAME_SERVER_COLUMNS: &[Column<(String, Health)>] = &[
-    ("#Name Server", "addr", |(addr, _)| same(addr.as_str())),
-    ("#Health", "reached", |(_, state)| reached(state)),
-    ("", "error", |(_, state)| same(state.reason())),
+const NAME_SERVER_COLUMNS: &[Column<NameServer>] = &[
+    ("#Name Server", "addr", |server| same(&*server.addr)),
+    ("#Health", "reached", |server| reached(&server.state)),
+    ("", "error", |server| same(server.state.reason())),
 ];
 
 const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
@@ -180,12 +194,17 @@ fn reached(state: &Health) -> Cell {
 }
 
 async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
-    let (name_servers, proxies) = tokio::join!(name_server_states(cx), proxy_states(cx));
-    let brokers = broker_states(cx).await?;
-    let filter_servers = filter_server_states(cx).await;
+    let state = ClusterState::read(cx, None).await?;
+    let ClusterState {
+        name_servers,
+        filter_servers,
+        proxies,
+        ..
+    } = &state;
+    let brokers = Vec::from_iter(state.registered().iter().map(|node| node.broker.clone()));
     let others = name_servers
         .iter()
-        .map(|(addr, state)| (addr, state))
+        .map(|server| (&server.addr, &server.state))
         .chain(filter_servers.iter().map(|one| (&one.addr, &one.state)));
     let notices =
         others.filter_map(|(addr, state)| Some((state, format!("{addr}: {}", state.reason()?))));
@@ -208,38 +227,58 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     let (groups, unanswered) = busiest(cx, args.count).await?;
     missing.extend(unanswered);
     let json = json!({
-        "nameServers": json_rows(&name_servers, NAME_SERVER_COLUMNS),
+        "nameServers": json_rows(name_servers, NAME_SERVER_COLUMNS),
         "brokers": json_rows(&brokers, BROKER_COLUMNS),
-        "filterServers": json_rows(&filter_servers, FILTER_SERVER_COLUMNS),
-        "proxies": json_rows(&proxies, PROXY_COLUMNS),
+        "filterServers": json_rows(filter_servers, FILTER_SERVER_COLUMNS),
+        "proxies": json_rows(proxies, PROXY_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
-    let mut report = Report::default()
-        .columns(&name_servers, NAME_SERVER_COLUMNS)
-        .line("")
-        .screen_columns(&brokers, broker_columns(&brokers), BROKER_SPARE);
-    if !filter_servers.is_empty() {
-        report =
-            report
-                .line("")
-                .screen_columns(&filter_servers, FILTER_SERVER_COLUMNS, &["#Memory"]);
-    }
-    if !proxies.is_empty() {
-        report = report
-            .line("")
-            .screen_columns(&proxies, PROXY_COLUMNS, &["#Version"]);
-    }
+    let mut report = server_tables(&state, &brokers);
     if !groups.is_empty() {
         report = report
             .line("")
-            .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE);
+            .screen_columns(&groups, &group_columns(), GROUP_SPARE);
     }
-    if !troubles.is_empty() {
+    let notes = if dialect::is_plain() {
+        Vec::from_iter(
+            of_servers(&state)
+                .iter()
+                .map(|found| format!("{}: {}", found.what, found.reason)),
+        )
+    } else {
+        Vec::from_iter(troubles.into_iter().map(|(_, text)| text))
+    };
+    if !notes.is_empty() {
+        report = report.line("").lines(notes);
+    }
+    Ok(node_table::with_fields(report.with_json(json), &state).missing(missing))
+}
+
+fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
+    let has_roles = !dialect::is_plain() || state.layout != Layout::Nodes;
+    let mut report = match dialect::is_plain() {
+        true if has_roles => node_table::text(state)
+            .line("")
+            .columns(&state.name_servers, NAME_SERVER_COLUMNS),
+        true => node_table::text(state),
+        false => Report::default()
+            .columns(&state.name_servers, NAME_SERVER_COLUMNS)
+            .line("")
+            .screen_columns(brokers, &broker_columns(brokers), BROKER_SPARE),
+    };
+    if has_roles && !state.filter_servers.is_empty() {
+        report = report.line("").screen_columns(
+            &state.filter_servers,
+            FILTER_SERVER_COLUMNS,
+            &["#Memory"],
+        );
+    }
+    if !state.proxies.is_empty() {
         report = report
             .line("")
-            .lines(troubles.into_iter().map(|(_, text)| text));
+            .screen_columns(&state.proxies, PROXY_COLUMNS, &["#Version"]);
     }
-    Ok(report.with_json(json).missing(missing))
+    report
 }
 
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
@@ -276,6 +315,7 @@ async fn round(cx: &Context, args: &TopArgs) -> Outcome {
     };
     let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
     let behind: i64 = groups.iter().map(|group| group.diff).sum();
+    let lag = if dialect::is_plain() { "lag" } else { "behind" };
     let now = text::now_ms();
     let json = json!({
         "time": now, "inTps": incoming, "outTps": outgoing,
@@ -290,13 +330,13 @@ async fn round(cx: &Context, args: &TopArgs) -> Outcome {
         .painted(
             Colour::Bold,
             format!(
-                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  behind {behind}",
+                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  {lag} {behind}",
                 text::time_or_na(now)
             ),
         )
-        .screen_columns(&brokers, broker_columns(&brokers), BROKER_SPARE)
+        .screen_columns(&brokers, &broker_columns(&brokers), BROKER_SPARE)
         .line("")
-        .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE)
+        .screen_columns(&groups, &group_columns(), GROUP_SPARE)
         .missing(away.collect::<Vec<_>>())
         .missing(missing))
 }

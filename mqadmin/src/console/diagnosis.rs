@@ -103,7 +103,7 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
     }
     html! {
         @if all.is_empty() && found.missing.is_empty() {
-            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, "broker")) ", and all groups and filters." } }))
+            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, found.state.noun())) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
             (section(kind.len(), kind.get(..FIRST).unwrap_or(kind)))

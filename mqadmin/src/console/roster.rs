@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::body::ClusterInfo;
 
 use crate::context::Place;
+use crate::queries::cluster::ClusterState;
 
 /// Most missing servers that are remembered.
 const MAX_MISSING: usize = 1_000;
@@ -86,6 +87,26 @@ impl Roster {
     pub(super) fn missing(&self) -> impl Iterator<Item = (&Pool, &str, i64)> {
         let all = self.missing.iter();
         all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
+    }
+
+    /// Adds the missing brokers that only the console remembers, and removes the sets that it was told to forget.
+    pub(super) fn amend(&self, state: &mut ClusterState) {
+        for set in &mut state.sets {
+            if set
+                .nodes
+                .iter()
+                .any(|node| node.peer.is_some() || node.membership.is_some())
+            {
+                continue;
+            }
+            let own = Pool::BrokerSet(set.name.clone());
+            for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == own) {
+                set.node_at(addr, 0);
+            }
+        }
+        state
+            .sets
+            .retain(|set| !set.nodes.is_empty() || !self.forgotten_sets.contains(&set.name));
     }
 
     pub(super) fn has_missing(&self) -> bool {

@@ -131,8 +131,10 @@ impl Sample {
         }
         if reading.has_all_groups() {
             sample.lag = Some(reading.total_lag());
-            for (group, progress) in &reading.groups {
-                sample.groups.insert(group.clone(), progress.behind);
+            for group in &reading.groups {
+                sample
+                    .groups
+                    .insert(group.group.clone(), group.total.messages);
             }
         }
         sample

@@ -39,17 +39,15 @@ impl Health {
         }
     }
 
-    pub(crate) async fn of_name_server(cx: &Context, addr: &str) -> Self {
-        Self::ask(cx, addr, request::GET_NAMESRV_CONFIG).await
-    }
-
     pub(crate) async fn of_filter_server(cx: &Context, addr: &str) -> Self {
-        Self::ask(cx, addr, request::GET_FILTER_STATS).await
+        let request = Command::request(request::GET_FILTER_STATS);
+        Self::of_answer(addr, &cx.admin.raw(addr, request).await)
     }
 
-    async fn ask(cx: &Context, addr: &str, code: i32) -> Self {
-        match cx.admin.raw(addr, Command::request(code)).await {
-            Ok(answer) if is_denied(&refusal(addr, &answer)) => Self::NeedsAccount,
+    /// From the fields of a name server's or a filter server's answer.
+    pub(super) fn of_answer(addr: &str, answer: &Result<Command, Error>) -> Self {
+        match answer {
+            Ok(answer) if is_denied(&refusal(addr, answer)) => Self::NeedsAccount,
             Ok(answer) => Self::Reported(ProblemList::from_fields(|name| answer.ext.get(name))),
             Err(error) => Self::Away(error.to_string()),
         }

@@ -1,4 +1,4 @@
-//! The states of brokers, filter servers and name servers.
+//! The states of brokers and filter servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +15,48 @@ use crate::report::Colour;
 use crate::text;
 
 /// The present state of a broker.
+#[derive(Clone)]
 pub(crate) struct BrokerState {
     pub(crate) place: Place,
     pub(crate) figures: Result<BTreeMap<String, String>, String>,
     pub(crate) state: Health,
     /// Bytes of its master's log that a slave lacks, if both are there.
     pub(crate) missing: Option<i64>,
+    /// When its answer arrived, ms since 1970.
+    pub(crate) time_ms: i64,
 }
 
 impl BrokerState {
+    pub(super) async fn read(cx: &Context, place: &Place) -> Self {
+        let answer = cx.admin.broker_runtime(&place.addr).await;
+        Self {
+            state: Health::of_broker(&answer),
+            figures: answer.map_err(|error| error.to_string()),
+            ..Self::absent(place.clone())
+        }
+    }
+
+    pub(super) fn absent(place: Place) -> Self {
+        let reason = "the name servers no longer list it";
+        Self {
+            place,
+            figures: Err(reason.to_owned()),
+            state: Health::Away(reason.to_owned()),
+            missing: None,
+            time_ms: text::now_ms(),
+        }
+    }
+
+    pub(super) fn log_end(&self) -> Option<i64> {
+        self.figure("commitLogMaxOffset")?.parse().ok()
+    }
+
+    pub(super) fn measure_lag(&mut self, master_end: Option<i64>) {
+        self.missing = master_end
+            .zip(self.log_end())
+            .map(|(master, own)| (master - own).max(0));
+    }
+
     pub(crate) fn disk(&self) -> f64 {
         self.figures.as_ref().map_or(0.0, disk::usage)
     }
@@ -45,7 +78,7 @@ impl BrokerState {
     }
 
     /// Whether it refuses messages for lack of room. A broker that does not say so, as RocketMQ's, is judged by the default limit.
-    fn is_disk_full(&self) -> bool {
+    pub(super) fn is_disk_full(&self) -> bool {
         self.figure("diskFull")
             .map_or_else(|| self.disk() >= disk::FULL, |is| is == "true")
     }
@@ -97,53 +130,23 @@ pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Fail
 }
 
 pub(crate) async fn states_of(cx: &Context, places: Vec<Place>) -> Vec<BrokerState> {
-    let answers = cx
-        .all(&places, |place| cx.admin.broker_runtime(&place.addr))
-        .await;
-    let brokers = places.into_iter().zip(answers);
-    let mut brokers: Vec<_> = brokers
-        .map(|(place, answer)| BrokerState {
-            place,
-            state: Health::of_broker(&answer),
-            figures: answer.map_err(|error| error.to_string()),
-            missing: None,
-        })
-        .collect();
-    // A master comes before its slaves.
-    let mut master = None;
-    for broker in &mut brokers {
-        let Place {
-            cluster,
-            broker: name,
-            id,
-            ..
-        } = &broker.place;
-        let set = (cluster.clone(), name.clone());
-        let figures = broker.figures.as_ref().ok();
-        let end = figures.map(|table| number(table, "commitLogMaxOffset"));
-        match &master {
-            _ if *id == 0 => master = Some((set, end)),
-            Some((of, there)) if *of == set => {
-                broker.missing = there.zip(end).map(|(there, here)| (there - here).max(0));
+    let mut brokers = cx.all(&places, |place| BrokerState::read(cx, place)).await;
+    for set in brokers.chunk_by_mut(|a, b| a.place.broker == b.place.broker) {
+        if let [master, slaves @ ..] = set
+            && master.place.id == 0
+        {
+            for slave in slaves {
+                slave.measure_lag(master.log_end());
             }
-            _ => {}
         }
     }
     brokers
 }
 
-/// The name servers, each with its state.
-pub(crate) async fn name_server_states(cx: &Context) -> Vec<(String, Health)> {
-    let servers = cx.admin.name_servers();
-    let states = cx
-        .all(&servers, |server| Health::of_name_server(cx, server))
-        .await;
-    servers.into_iter().zip(states).collect()
-}
-
 /// A filter server.
 pub(crate) struct FilterServerState {
     pub(crate) addr: String,
+    pub(crate) broker_addr: String,
     pub(crate) state: Health,
     pub(crate) stats: Option<FilterServerStats>,
 }
@@ -156,14 +159,19 @@ pub(crate) async fn filter_servers(cx: &Context) -> Result<Vec<String>, Failure>
 }
 
 pub(crate) async fn filter_server_states(cx: &Context) -> Vec<FilterServerState> {
-    let servers = filter_servers(cx).await.unwrap_or_default();
-    cx.all(&servers, async |addr| {
+    let mut brokers = BTreeMap::new();
+    for (broker, addrs) in cx.admin.filter_servers().await.unwrap_or_default() {
+        brokers.extend(addrs.into_iter().map(|addr| (addr, broker.clone())));
+    }
+    let servers = Vec::from_iter(brokers);
+    cx.all(&servers, async |(addr, broker_addr)| {
         let (state, stats) = tokio::join!(
             Health::of_filter_server(cx, addr),
             cx.admin.filter_stats(addr)
         );
         FilterServerState {
             addr: addr.clone(),
+            broker_addr: broker_addr.clone(),
             state,
             stats: stats.ok(),
         }
@@ -190,6 +198,7 @@ mod tests {
             state: Health::of_broker(&answer),
             figures: answer.map_err(|error| error.to_string()),
             missing: None,
+            time_ms: 0,
         };
         broker.health()
     }
@@ -198,7 +207,7 @@ mod tests {
     fn a_disk_is_full_at_the_limit_of_its_broker() {
         let used = |ratio| ("commitLogDiskRatio", ratio);
         let (full, has_room) = (("diskFull", "true"), ("diskFull", "false"));
-        let trouble = ("trouble", "no messages are taken");
+        let trouble = ("trouble", "sends are refused");
         assert_eq!(health(&[used("0.5"), has_room]), "OK");
         assert_eq!(health(&[used("0.99"), has_room]), "DISK HIGH");
         assert_eq!(health(&[used("0.99"), has_room, trouble]), "TROUBLE");

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
+use minimq_protocol::body::BrokerReplicasInfo;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
 
 use super::answers::is_foreign;
 use crate::context::{Context, places};
 use crate::failure::Failure;
+
+const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with enableControllerInNamesrv=true";
 
 /// The name server that leads the others. `controllers` lists those to ask, if they are not the usual ones.
 pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<String, Failure> {
@@ -24,13 +27,12 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
                 "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
             )),
             Ok(Some(leader)) => return Ok(leader),
-            Ok(None) => reasons.push(format!("{server} knows no leader: fewer than half of controllerDLegerPeers agree")),
-            Err(error) if is_foreign(&error) => reasons.push(format!(
-                "{server} does not agree with others on masters: it has no enableControllerInNamesrv=true"
-            )),
+            Ok(None) => reasons.push(format!("{server} knows no leader: more than half of the nodes or name servers must run")),
+            Err(error) if is_foreign(&error) => reasons.push(NO_ELECTIONS.to_owned()),
             Err(error) => reasons.push(Failure::describe_error_at(server, &error)),
         }
     }
+    reasons.dedup();
     Err(Failure::Refused(reasons.join("; ")))
 }
 
@@ -47,15 +49,13 @@ async fn have_other_brokers(cx: &Context, first: &str, second: &str) -> bool {
     !first.is_empty() && !second.is_empty() && first.is_disjoint(&second)
 }
 
-/// Describes the members of elected sets that are not registered. A set without any registered member counts for every
-/// cluster, because nobody knows to which it belongs.
-pub(crate) async fn absent_members(
+/// The elected sets, from the leader of these name servers. There are none without elections.
+pub(super) async fn elected_sets(
     cx: &Context,
-    cluster: Option<&str>,
-) -> Result<Vec<String>, Failure> {
-    let servers = cx.admin.name_servers();
+    servers: &[String],
+) -> Result<BrokerReplicasInfo, Failure> {
     let answers = cx
-        .all(&servers, |server| cx.admin.in_sync_sets(server, &[]))
+        .all(servers, |server| cx.admin.in_sync_sets(server, &[]))
         .await;
     let not_leader = Some(minimq_protocol::code::response::CONTROLLER_NOT_LEADER);
     let elects = answers.iter().any(|answer| {
@@ -63,11 +63,23 @@ pub(crate) async fn absent_members(
             .as_ref()
             .is_err_and(|error| error.code() == not_leader)
     });
-    let sets = match answers.into_iter().flatten().next() {
+    Ok(match answers.into_iter().flatten().next() {
         Some(sets) => sets,
         None if elects => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
-        None => return Ok(Vec::new()),
-    };
+        None => BrokerReplicasInfo::default(),
+    })
+}
+
+/// Describes the members of elected sets that are not registered. A set without any registered member counts for every
+/// cluster, because nobody knows to which it belongs.
+pub(crate) async fn absent_members(
+    cx: &Context,
+    cluster: Option<&str>,
+) -> Result<Vec<String>, Failure> {
+    let sets = elected_sets(cx, &cx.admin.name_servers()).await?;
+    if sets.replicas_info_table.is_empty() {
+        return Ok(Vec::new());
+    }
     let topology = cx.topology().await?;
     let places = places(&topology.info, None)?;
     let mut absent = Vec::new();

@@ -17,6 +17,7 @@ use super::page::{Fields, Page, age, banner};
 use super::plot::plot;
 use super::site::Site;
 use crate::failure::Failure;
+use crate::queries::cluster::Layout;
 
 /// The address of the form that forgets missing servers.
 pub(super) const FORGET: &str = "/forget-servers";
@@ -32,9 +33,14 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
-    let has_missing = site.roster.borrow().has_missing();
+    let has_missing = site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {
         (verdict::of(&overview, &site.diagnoses))
+        (servers::nodes(&overview.state))
+        div.actions {
+            a.button href="/groups?sort=lag" { "Which groups are late?" }
+            a.button href="/topics?sort=size" { "What fills the disk?" }
+        }
         (totals::of(&overview))
         div.plots {
             (plot("Messages per second", &samples.times, &rates))
@@ -49,7 +55,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         h2 { "Groups with the largest lag" }
         (overview.lag_table(&samples))
         (sets::tables(&overview.sets))
-        (servers::tables(&overview.reading.brokers, &overview.servers))
+        (servers::others(&overview.state, &overview.missing_servers))
         @if has_missing {
             form.actions method="post" action=(FORGET) {
                 input type="hidden" name="token" value=(site.tokens.make()?);

@@ -1,84 +1,38 @@
-//! The servers of all roles, with their health.
+//! The nodes, and the servers that run beside brokers.
 
 use maud::{Markup, html};
 
 use crate::console::page::{Table, badge, count};
 use crate::console::roster::{Pool, Roster};
-use crate::context::Context;
-use crate::queries::brokers::{first_rate, number as figure, version};
-use crate::queries::health::Health;
-use crate::queries::overview::{BrokerState, filter_server_states, name_server_states, size};
-use crate::queries::proxies::proxy_states;
+use crate::queries::brokers::first_rate;
+use crate::queries::cluster::{ClusterState, Layout, Node};
+use crate::queries::disk::{self, Forecast};
 use crate::report::Colour;
 use crate::text;
 
-/// A name server, a proxy, a filter server, or a broker that is missing.
-pub(super) struct Server {
-    pub(super) role: String,
-    pub(super) addr: String,
-    pub(super) state: Health,
-    /// The state in one word.
-    word: &'static str,
+/// A name server, a proxy or a filter server.
+struct Server<'s> {
+    role: &'static str,
+    addr: &'s str,
+    health: Markup,
     details: Markup,
 }
 
-impl Server {
-    fn new(role: &str, addr: String, state: Health, details: Markup) -> Self {
-        Self {
-            role: role.to_owned(),
-            addr,
-            word: state.word(),
-            state,
-            details,
-        }
-    }
+/// A filter server that the name servers knew earlier.
+pub(super) struct MissingServer {
+    pub(super) addr: String,
+    since_ms: i64,
 }
 
-/// The name servers, and the proxies and filter servers that they know.
-pub(super) async fn registered(cx: &Context) -> Vec<Server> {
-    let (name_servers, proxies, filter_servers) = tokio::join!(
-        name_server_states(cx),
-        proxy_states(cx),
-        filter_server_states(cx)
-    );
-    let mut servers = Vec::new();
-    for (addr, state) in name_servers {
-        servers.push(Server::new("Name server", addr, state, html! {}));
-    }
-    for proxy in proxies {
-        let word = proxy.health();
-        let details = html! {
-            @if !proxy.state.is_away() {
-                (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection")) ", version " (proxy.report.version)
-            }
-        };
-        servers.push(Server {
-            word,
-            ..Server::new("Proxy", proxy.report.addr, proxy.state, details)
-        });
-    }
-    for one in filter_servers {
-        let details = html! {
-            @if let Some(stats) = &one.stats { a href="/filters" { (count(stats.filters.len() as i64, "running filter")) } }
-        };
-        servers.push(Server::new("Filter server", one.addr, one.state, details));
-    }
-    servers
-}
-
-/// The servers that the name servers knew earlier.
-pub(super) fn missing(roster: &Roster) -> Vec<Server> {
-    let servers = roster.missing().map(|(pool, addr, since_ms)| Server {
-        role: match pool {
-            Pool::BrokerSet(name) => format!("Broker {name}"),
-            Pool::FilterServers => "Filter server".to_owned(),
-        },
+/// A node's row stands for its filter server too.
+pub(super) fn missing(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
+    let servers = roster
+        .missing()
+        .filter(|(pool, ..)| **pool == Pool::FilterServers && layout != Layout::Nodes);
+    Vec::from_iter(servers.map(|(_, addr, since_ms)| MissingServer {
         addr: addr.to_owned(),
-        state: Health::Away("the name servers no longer list it".to_owned()),
-        word: "MISSING",
-        details: html! { "since " (text::time_or_na(since_ms)) },
-    });
-    servers.collect()
+        since_ms,
+    }))
 }
 
 fn health_badge(colour: Option<Colour>, word: &str) -> Markup {
@@ -90,51 +44,87 @@ fn health_badge(colour: Option<Colour>, word: &str) -> Markup {
     badge(kind, word)
 }
 
-fn brokers_table(brokers: &[BrokerState]) -> Table<'_, BrokerState> {
-    let rate = |broker: &BrokerState, key: &str| {
-        Some(first_rate(broker.figures.as_ref().ok()?, key).round() as i64)
+pub(super) fn nodes(state: &ClusterState) -> Markup {
+    let nodes = Vec::from_iter(state.nodes());
+    let are_nodes = state.layout == Layout::Nodes;
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
+    let rate = |node: &Node, key: &str| {
+        Some(first_rate(node.broker.figures.as_ref().ok()?, key).round() as i64)
     };
-    Table::of(brokers)
-        .text("Broker", |broker| &broker.place.broker)
-        .text("Role", |broker| {
+    let mut table = Table::of(&nodes).text(if are_nodes { "Node" } else { "Broker" }, |node| {
+        node.name()
+    });
+    if state.topology.info.cluster_addr_table.len() > 1 {
+        table = table.text("Cluster", |node| &node.broker.place.cluster);
+    }
+    if are_nodes && state.sets.len() > 1 {
+        table = table.text("Set", |node| &node.broker.place.broker);
+    }
+    let table = table
+        .whole("Role", |node| node.role().unwrap_or("–"))
+        .text("Address", |node| node.addr())
+        .whole("Health", |node| {
+            let (word, colour) = node.health();
+            health_badge(colour, word)
+        })
+        .right("Lag", |node| {
+            html! { @if let Some(lag) = node.lag_text() { a href="/replication" { (lag) } } @else { "–" } }
+        })
+        .right("Sync time", |node| or_dash(node.sync_text()))
+        .right("Disk", |node| {
             html! {
-                (broker.role())
-                @if let Some(bytes) = broker.missing { ", " a href="/replication" { (size(bytes)) " behind" } }
+                @if let Some(used) = node.disk() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }
+                (or_dash(node.disk_text()))
             }
         })
-        .whole("Address", |broker| &broker.place.addr)
-        .whole("Health", |broker| health_badge(broker.colour(), broker.health()))
-        .number("In/s", |broker| rate(broker, "putTps"))
-        .number("Out/s", |broker| rate(broker, "getTransferedTps"))
-        .right("Disk", |broker| {
-            let disk = broker.disk();
-            html! {
-                @if broker.figures.is_ok() {
-                    meter min="0" max="1" high=(crate::queries::disk::HIGH) optimum="0" value=(format!("{disk:.3}")) {}
-                    " " (format!("{:.0} %", disk * 100.0))
-                }
-            }
+        .whole("Free space", |node| {
+            let forecast = node.broker.figures.as_ref().ok().and_then(Forecast::of);
+            or_dash(forecast.map(|forecast| forecast.lasts_text()))
         })
-        .right("Not dispatched", |broker| {
-            html! { @if let Ok(figures) = &broker.figures { (size(figure(figures, "dispatchBehindBytes"))) } }
-        })
-        .text("Version", |broker| broker.figures.as_ref().map(version).unwrap_or_default())
+        .number("In/s", |node| rate(node, "putTps"))
+        .number("Out/s", |node| rate(node, "getTransferedTps"))
+        .whole("Version", |node| node.version().unwrap_or("–"));
+    html! { @if !nodes.is_empty() { (table) } }
 }
 
-pub(super) fn tables(brokers: &[BrokerState], others: &[Server]) -> Markup {
-    let others = Table::of(others)
-        .text("Role", |server| &server.role)
-        .whole("Address", |server| &server.addr)
-        .whole("Health", |server| {
-            health_badge(server.state.colour(), server.word)
-        })
-        .text("Details", |server| &server.details);
-    html! {
-        @for cluster in brokers.chunk_by(|a, b| a.place.cluster == b.place.cluster) {
-            @if let Some(first) = cluster.first() { h2 { "Brokers of " (first.place.cluster) } }
-            (brokers_table(cluster))
-        }
-        h2 { "Other servers" }
-        (others)
+pub(super) fn others(state: &ClusterState, missing: &[MissingServer]) -> Markup {
+    let mut servers = Vec::new();
+    if state.layout != Layout::Nodes {
+        servers.extend(state.name_servers.iter().map(|server| Server {
+            role: "Name server",
+            addr: &server.addr,
+            health: health_badge(server.state.colour(), server.state.word()),
+            details: html! {},
+        }));
+        servers.extend(state.filter_servers.iter().map(|server| Server {
+            role: "Filter server",
+            addr: &server.addr,
+            health: health_badge(server.state.colour(), server.state.word()),
+            details: html! {
+                @if let Some(stats) = &server.stats { a href="/filters" { (count(stats.filters.len() as i64, "running filter")) } }
+            },
+        }));
     }
+    servers.extend(missing.iter().map(|server| Server {
+        role: "Filter server",
+        addr: &server.addr,
+        health: badge("bad", "MISSING"),
+        details: html! { "since " (text::time_or_na(server.since_ms)) },
+    }));
+    servers.extend(state.proxies.iter().map(|proxy| Server {
+        role: "Proxy",
+        addr: &proxy.report.addr,
+        health: health_badge(proxy.state.colour(), proxy.health()),
+        details: html! {
+            @if !proxy.state.is_away() {
+                (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection")) ", version " (proxy.report.version)
+            }
+        },
+    }));
+    let table = Table::of(&servers)
+        .text("Role", |server| server.role)
+        .whole("Address", |server| server.addr)
+        .whole("Health", |server| &server.health)
+        .text("Details", |server| &server.details);
+    html! { @if !servers.is_empty() { h2 { @if state.layout == Layout::Nodes { "Proxies" } @else { "Other servers" } } (table) } }
 }

@@ -37,7 +37,7 @@ fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
             Some(state @ SetState::Retired) => html! { span.dim { (state.as_str()) } },
             None => badge("bad", "not joined"),
         })
-        .whole("Standing", |set| {
+        .whole("Catalog", |set| {
             html! { @if set.problems().is_empty() { (set.standing()) } @else { (badge("bad", set.standing())) } }
         })
         .number("Revision", SetStatus::revision)

@@ -37,7 +37,7 @@ pub(super) fn of(overview: &Overview) -> Markup {
     let topics = total(topics.count() as i64, reading.has_all_masters());
     let groups = total(reading.groups.len() as i64, reading.has_all_groups());
     let lag = total(reading.total_lag(), reading.has_all_groups());
-    let behind = reading.groups.values().filter(|one| one.behind > 0).count();
+    let behind = overview.lagging().len();
     let dead_letters = total(
         overview.dead_letters.iter().map(|(_, count)| count).sum(),
         reading.has_all_masters() && overview.uncounted.is_empty(),

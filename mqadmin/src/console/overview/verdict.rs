@@ -3,90 +3,72 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use minimq_protocol::internal::health::{Impact, ProblemKind};
 
 use super::snapshot::Overview;
 use crate::console::dead_letters;
 use crate::console::diagnoses::Diagnoses;
 use crate::console::page::{address, age, banner, count, group_link, number};
-use crate::console::prose::{plain, with_code};
-use crate::queries::diagnosis::{Diagnosis, Finding, Severity};
+use crate::console::prose::{plain, sentence};
+use crate::queries::diagnosis::{self, Diagnosis, Finding, Severity};
 use crate::queries::disk;
-use crate::queries::health::{Health, NEEDS_ACCOUNT};
-use crate::report::Colour;
+use crate::queries::lag::{GroupLag, LATE_AFTER};
 
 /// Most problems that are listed.
 const LISTED: usize = 8;
+const LISTED_GROUPS: usize = 3;
 
 type Problem = (Severity, Markup);
 
-fn severity(colour: Option<Colour>) -> Severity {
-    match colour {
-        Some(Colour::Red) => Severity::Error,
-        _ => Severity::Warning,
-    }
-}
-
-fn of_server(role: &str, addr: &str, state: &Health) -> Vec<Problem> {
-    let line = |severity, what: &str, reason: &str| {
-        let reason = plain(reason);
-        let text = html! { (role) " at " (addr) " " (what) ": " (with_code(reason.trim_end_matches('.'))) "." };
-        (severity, text)
-    };
-    match state {
-        Health::Away(why) => vec![line(Severity::Error, "is unreachable", why)],
-        Health::NeedsAccount => vec![line(Severity::Warning, "was not checked", NEEDS_ACCOUNT)],
-        Health::Reported(list) => {
-            Vec::from_iter(list.problems.iter().map(|problem| match problem.impact {
-                Impact::Warning => line(Severity::Warning, "warns", &problem.reason),
-                _ => line(Severity::Error, "reports a problem", &problem.reason),
-            }))
-        }
-    }
-}
-
 fn of_servers(overview: &Overview) -> Vec<Problem> {
-    let reading = &overview.reading;
     let mut problems = Vec::new();
-    if reading.brokers.is_empty() {
-        problems.push((
-            Severity::Error,
-            html! { "No broker is registered at the name servers." },
-        ));
+    for found in diagnosis::of_servers(&overview.state) {
+        let text = html! {
+            b { bdi { (found.what) } ":" } " " (sentence(&found.reason))
+            br; span.dim { (sentence(&found.remedy)) }
+        };
+        problems.push((found.severity, text));
     }
-    for set in &reading.sets_without_master {
-        problems.push((
-            Severity::Error,
-            html! { "Broker set " (set) " has no master, so it accepts no messages." },
-        ));
-    }
-    for broker in &reading.brokers {
-        let role = format!("Broker {}", broker.place.broker);
-        problems.extend(of_server(&role, &broker.place.addr, &broker.state));
-        let warns_of_disk = broker
-            .state
-            .warnings()
-            .any(|warning| warning.kind == ProblemKind::Disk);
-        if broker.state.is_well() && broker.disk() >= disk::HIGH && !warns_of_disk {
-            let used = format!("{:.0} %", broker.disk() * 100.0);
+    for node in overview
+        .state
+        .nodes()
+        .filter(|node| node.problems().next().is_none())
+    {
+        if let Some(used) = node
+            .disk_text()
+            .filter(|_| node.broker.disk() >= disk::HIGH)
+        {
             problems.push((
-                severity(broker.colour()),
-                html! { (role) " at " (broker.place.addr) " has used " (used) " of its disk." },
+                Severity::Warning,
+                html! { (node.title()) " has used " (used) " of its disk." },
             ));
         }
     }
-    for server in &overview.servers {
-        problems.extend(of_server(&server.role, &server.addr, &server.state));
+    for server in &overview.missing_servers {
+        problems.push((
+            Severity::Error,
+            html! { "The name servers no longer list the filter server at " (server.addr) "." },
+        ));
     }
     problems
 }
 
+fn of_group(group: &GroupLag) -> Option<Markup> {
+    let link = group_link(&group.group);
+    if group.members.is_empty() {
+        return Some(
+            html! { "Group " (link) " is " (count(group.total.messages, "message")) " behind, and has no members." },
+        );
+    }
+    group
+        .is_late(LATE_AFTER)
+        .then(|| html! { "Group " (link) " stays behind. " (group.total.sentence()) })
+}
+
 fn of_groups(overview: &Overview) -> Vec<Problem> {
-    let mut warnings = Vec::new();
-    for one in overview.lagging.iter().filter(|one| one.members == Some(0)) {
-        warnings.push(html! {
-            "Group " (group_link(&one.group)) " is " (count(one.progress.behind, "message")) " behind, and has no members."
-        });
+    let mut late = overview.lagging().into_iter().filter_map(of_group);
+    let mut warnings = Vec::from_iter(late.by_ref().take(LISTED_GROUPS));
+    if let more @ 1.. = late.count() {
+        warnings.push(html! { "See also " a href="/groups?sort=lag" { (count(more as i64, "more late group")) } "." });
     }
     match &overview.dead_letters[..] {
         [] => {}
@@ -110,34 +92,22 @@ fn of_groups(overview: &Overview) -> Vec<Problem> {
 }
 
 /// Whether the page has checked this itself. Its own result is newer than the diagnosis.
-fn is_superseded(finding: &Finding, overview: &Overview) -> bool {
-    match (finding.kind, &finding.group) {
-        ("group without consumers", Some(group)) => {
-            let progress = overview.reading.groups.get(group);
-            progress.is_none_or(|progress| progress.behind == 0)
-                || overview.lagging.iter().any(|one| one.group == *group)
-        }
-        ("no master", _) => !overview.reading.sets_without_master.is_empty(),
-        (kind, _) => matches!(
-            kind,
-            "address not reached"
-                | "at risk"
-                | "broker set away"
-                | "cannot do its job"
-                | "dead letters"
-                | "name server away"
-                | "no broker"
-                | "not examined"
-                | "proxy away"
-        ),
-    }
+fn is_superseded(finding: &Finding) -> bool {
+    finding.is_of_servers
+        || [
+            "dead letters",
+            "group stays behind",
+            "group without consumers",
+            "not examined",
+        ]
+        .contains(&finding.kind)
 }
 
 /// One problem for each kind of finding.
-fn of_diagnosis(diagnosis: &Diagnosis, overview: &Overview) -> Vec<Problem> {
+fn of_diagnosis(diagnosis: &Diagnosis) -> Vec<Problem> {
     let mut kinds: BTreeMap<(Severity, &str), i64> = BTreeMap::new();
     for finding in &diagnosis.findings {
-        if !is_superseded(finding, overview) {
+        if !is_superseded(finding) {
             *kinds.entry((finding.severity, finding.kind)).or_default() += 1;
         }
     }
@@ -163,7 +133,7 @@ pub(super) fn of(overview: &Overview, diagnoses: &Diagnoses) -> Markup {
     problems.extend(of_groups(overview));
     let recent = diagnoses.recent();
     match recent.as_deref() {
-        Some((_, Ok(diagnosis))) => problems.extend(of_diagnosis(diagnosis, overview)),
+        Some((_, Ok(diagnosis))) => problems.extend(of_diagnosis(diagnosis)),
         Some((_, Err(failure))) => {
             problems.push((
                 Severity::Warning,
@@ -180,6 +150,7 @@ pub(super) fn of(overview: &Overview, diagnoses: &Diagnoses) -> Markup {
         None => ("", "All servers are healthy."),
     };
     let details = html! {
+        p { (overview.state.summary()) }
         @if !problems.is_empty() {
             ul {
                 @for (_, text) in problems.iter().take(LISTED) { li { (text) } }

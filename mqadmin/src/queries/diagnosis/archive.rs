@@ -6,44 +6,45 @@ use minimq_protocol::body::ArchiveStatus;
 
 use super::{Finding, Master, Severity, UNWELL, finding};
 use crate::context::{Context, Place};
+use crate::queries::cluster::Node;
 use crate::text;
 
 pub(super) async fn examine(
     cx: &Context,
-    alive: &[&Place],
+    nodes: &[&Node],
     masters: &[Master<'_>],
     found: &mut Vec<Finding>,
 ) {
     let answers = cx
-        .all(alive, |place| cx.admin.archive_status(&place.addr, None))
+        .all(nodes, |node| cx.admin.archive_status(node.addr(), None))
         .await;
     let mut archives = Vec::new();
-    for (place, answer) in alive.iter().zip(answers) {
+    for (node, answer) in nodes.iter().zip(answers) {
+        let place = &node.broker.place;
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
-        trouble(place, &status, found);
+        trouble(node, &status, found);
         if place.id == 0 {
             found.extend(gaps(place, &status));
-            let master = masters.iter().find(|master| master.place == *place);
+            let master = masters.iter().find(|master| master.place == place);
             archives.extend(master.map(|master| (master, status)));
         }
     }
     different_times(&archives, found);
 }
 
-fn trouble(place: &Place, status: &ArchiveStatus, found: &mut Vec<Finding>) {
+fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
     let Some(trouble) = &status.trouble else {
         return;
     };
-    let who = format!("{} ({}) at {}", place.broker, place.id, place.addr);
+    let set = &node.broker.place.broker;
     // The broker's health has the same reason, without a remedy.
-    found.retain(|one| !(one.kind == UNWELL && one.what == who && one.reason == *trouble));
+    found.retain(|one| !(one.kind == UNWELL && one.reason == *trouble));
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",
             format!(
-                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archive adopt -b {}` takes only what this store knows",
-                place.broker
+                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archive adopt -b {set}` takes only what this store knows"
             ),
         )
     } else {
@@ -52,7 +53,13 @@ fn trouble(place: &Place, status: &ArchiveStatus, found: &mut Vec<Finding>) {
             "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archive describe` shows what waits".to_owned(),
         )
     };
-    found.push(finding(Severity::Error, kind, who, trouble, remedy));
+    found.push(finding(
+        Severity::Error,
+        kind,
+        node.title(),
+        trouble,
+        remedy,
+    ));
 }
 
 fn gaps(place: &Place, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {

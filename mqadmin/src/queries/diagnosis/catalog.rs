@@ -6,11 +6,12 @@ use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
 use minimq_protocol::internal::catalog::setting::Kind;
 
-use super::{Finding, Severity, finding};
+use super::{Finding, Severity, causes, finding};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::catalog::read_if_any;
+use crate::queries::cluster::ClusterState;
 use crate::text;
 use crate::topology::CatalogView;
 
@@ -18,27 +19,34 @@ const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
 /// A set that follows reports a change within this time, also to a new leader.
 const LAG_TIMEOUT_MS: i64 = 5_000;
 
-pub(super) async fn examine(cx: &Context, catalog: &CatalogView, found: &mut Vec<Finding>) {
+pub(super) async fn examine(
+    cx: &Context,
+    catalog: &CatalogView,
+    state: &ClusterState,
+    found: &mut Vec<Finding>,
+) {
     too_old_sets(cx, catalog, found).await;
-    if let Err(failure) = examine_at_leader(cx, catalog, found).await {
-        let (severity, kind, remedy) = if failure.is_denied() {
+    if let Err(failure) = examine_at_leader(cx, catalog, state, found).await {
+        let (severity, kind, reason, remedy) = if failure.is_denied() {
             (
                 Severity::Warning,
                 "not examined",
-                "run the command again with an admin account of the name servers",
+                "the name servers show it only to their administrators".to_owned(),
+                "use an admin account",
             )
         } else {
             (
                 Severity::Error,
                 "catalog away",
-                "start the name servers; until then messages flow, but no setting can change",
+                failure.describe(),
+                "see that more than half of the nodes or name servers run, and reach each other; until then messages flow, but no setting can change",
             )
         };
         found.push(finding(
             severity,
             kind,
             format!("the catalog of {}", catalog.cluster),
-            failure.describe(),
+            reason,
             remedy,
         ));
     }
@@ -67,16 +75,18 @@ async fn too_old_sets(cx: &Context, catalog: &CatalogView, found: &mut Vec<Findi
 async fn examine_at_leader(
     cx: &Context,
     catalog: &CatalogView,
+    state: &ClusterState,
     found: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
-    let running = catalog
-        .sets
-        .iter()
-        .filter(|(_, set)| set.state.is_some() && set.master().is_some());
+    let running = state.sets.iter().filter(|set| {
+        catalog.state_of(&set.name).is_some()
+            && set.master().is_some()
+            && !causes::is_halted(state, set)
+    });
     let mut query = StatusQuery::default();
     query.wait_ms = LAG_TIMEOUT_MS;
-    query.sets = running.map(|(name, _)| name.clone()).collect();
+    query.sets = running.map(|set| set.name.clone()).collect();
     let status = client.status(&query).await?;
     for set in status.lagging {
         found.push(finding(

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_broker::internal::cluster_key;
 
 use super::{Finding, Severity, finding};
-use crate::context::{Context, Place};
-use crate::queries::brokers::config;
+use crate::queries::cluster::Node;
 use crate::queries::topics::TIME_KEYS;
 
 /// A cluster can set these keys, but they follow from a member's role, or concern only its log output.
@@ -30,11 +29,10 @@ const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 /// RocketMQ lacks this key. Its defaults are not ours, so only its times are compared.
 const KEY_OF_MINIMQ: &str = "maxHeldPulls";
 
-pub(super) async fn examine(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
-    let answers = cx.all(alive, |place| config(cx, &place.addr)).await;
+pub(super) fn examine(nodes: &[&Node], found: &mut Vec<Finding>) {
     let mut values: BTreeMap<(&str, &str), BTreeMap<&str, &str>> = BTreeMap::new();
-    for (member, answer) in alive.iter().zip(&answers) {
-        let Ok(config) = answer else { continue };
+    for node in nodes {
+        let (member, config) = (&node.broker.place, &node.config);
         for (key, value) in config.iter().filter(|(key, _)| is_compared(key, config)) {
             values
                 .entry((&member.broker, key))

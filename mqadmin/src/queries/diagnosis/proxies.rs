@@ -1,28 +1,33 @@
 //! Proxies that are away, or report trouble.
 
-use super::{Finding, Severity, finding, unwell};
-use crate::context::Context;
+use super::{Finding, Severity, causes, finding, reported};
+use crate::queries::cluster::ClusterState;
 use crate::queries::health::Health;
-use crate::queries::proxies::proxy_states;
 
-pub(super) async fn examine(cx: &Context) -> Vec<Finding> {
-    let proxies = proxy_states(cx).await;
+pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
+    let proxies = &state.proxies;
+    // A proxy reports its IP address, and a node has a name, so only their numbers can be compared.
+    let away = proxies.iter().filter(|proxy| proxy.state.is_away()).count();
+    let are_of_lost_nodes = away <= causes::lost_nodes(state).count();
     let severity = if proxies.iter().all(|proxy| proxy.state.is_away()) {
         Severity::Error
     } else {
         Severity::Warning
     };
     let mut found = Vec::new();
-    for proxy in &proxies {
+    for proxy in proxies {
+        if proxy.state.is_away() && are_of_lost_nodes {
+            continue;
+        }
         let who = format!("proxy {}", proxy.report.addr);
-        found.extend(unwell(&who, &proxy.state));
+        found.extend(reported::of_health(&who, &proxy.state));
         if let Health::Away(why) = &proxy.state {
             found.push(finding(
                 severity,
                 "proxy away",
                 who,
                 why,
-                "start it again, or see that it reaches the name servers; one that was replaced is forgotten after 10 minutes",
+                "start it or its node again, or see that it reaches the name servers; one that was replaced is forgotten after 10 minutes",
             ));
         } else if proxy.report.ignored_namespaces > 0 {
             found.push(finding(

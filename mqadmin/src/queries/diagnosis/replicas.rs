@@ -1,18 +1,15 @@
 //! What is wrong with the copies of brokers.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
-use super::{Finding, Severity, finding};
+use super::{Finding, Severity, causes, disks, finding};
 use crate::context::{Context, Place};
 use crate::queries::brokers::number;
-use crate::queries::replication::absent_members;
-use crate::text;
-use crate::topology::Topology;
+use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
+use crate::queries::overview::size;
 
 /// `haSlaveFallbehindMax`, where a broker does not tell it.
 const FAR_BEHIND: i64 = 256 << 20;
@@ -25,35 +22,17 @@ const FAILOVER_KEYS: [&str; 4] = [
     "quickFailover",
 ];
 
-/// A broker that answers, with its figures and settings.
-pub(super) struct Told<'p> {
-    pub(super) place: &'p Place,
-    pub(super) figures: BTreeMap<String, String>,
-    pub(super) config: BTreeMap<String, String>,
-}
-
-impl Told<'_> {
-    fn end(&self) -> i64 {
-        number(&self.figures, "commitLogMaxOffset")
-    }
-}
-
 /// The [`FAILOVER_KEYS`] in which a member of an elected set differs from its master.
-fn differing_keys(master: &Told<'_>, slave: &Told<'_>) -> Vec<Finding> {
-    let is_elected = |told: &Told<'_>| {
-        told.config
-            .get("enableControllerMode")
-            .is_some_and(|value| value == "true")
-    };
+fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     // An earlier release does not know all of these keys.
     let is_comparable =
-        |told: &Told<'_>| is_elected(told) && told.config.contains_key("quickFailover");
+        |node: &Node| node.is_elected() && node.config.contains_key("quickFailover");
     if !is_comparable(master) || !is_comparable(slave) {
         return Vec::new();
     }
     let differences = FAILOVER_KEYS.into_iter().filter_map(|key| {
         let [at_master, at_slave] =
-            [master, slave].map(|told| told.config.get(key).filter(|value| !value.is_empty()));
+            [master, slave].map(|node| node.config.get(key).filter(|value| !value.is_empty()));
         (at_master != at_slave).then(|| {
             let [at_master, at_slave] =
                 [at_master, at_slave].map(|value| value.map_or("not set", String::as_str));
@@ -62,7 +41,9 @@ fn differing_keys(master: &Told<'_>, slave: &Told<'_>) -> Vec<Finding> {
                 "members differ",
                 format!(
                     "{key} of {} is {at_master} at {}, and {at_slave} at {}",
-                    master.place.broker, master.place.addr, slave.place.addr
+                    master.broker.place.broker,
+                    master.addr(),
+                    slave.addr()
                 ),
                 "the set would behave differently after a failover",
                 "give all members the same value, and restart them one by one",
@@ -72,170 +53,165 @@ fn differing_keys(master: &Told<'_>, slave: &Told<'_>) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Finds the sets that have left one cluster or any, and that the name server still remembers.
-pub(super) fn without_members(
-    topology: &Topology,
-    cluster: Option<&str>,
-    found: &mut Vec<Finding>,
-) {
-    let info = &topology.info;
-    let sets = info
-        .cluster_addr_table
+pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for set in state
+        .sets
         .iter()
-        .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name))
-        .flat_map(|(_, sets)| sets);
-    for set in sets.filter(|set| !info.broker_addr_table.contains_key(*set)) {
-        let remedy = if topology
+        .filter(|set| !causes::is_halted(state, set))
+    {
+        found.extend(without_master(state, set));
+        found.extend(without_filter_server(state, set));
+        let master = set.master();
+        found.extend(master.and_then(|master| without_slaves(state.layout, set, master)));
+        for slave in set
+            .nodes
+            .iter()
+            .filter(|node| !node.is_master() && !disks::has_failed(node))
+        {
+            found.extend(
+                master
+                    .into_iter()
+                    .flat_map(|master| differing_keys(master, slave)),
+            );
+            found.extend(not_copying(slave).or_else(|| far_behind(master?, slave)));
+        }
+    }
+    found
+}
+
+fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
+    if set.nodes.iter().any(Node::is_master) {
+        return None;
+    }
+    let (name, noun) = (&set.name, state.noun());
+    let slaves = Vec::from_iter(
+        set.nodes
+            .iter()
+            .filter(|node| node.is_registered)
+            .map(Node::addr),
+    );
+    if slaves.is_empty() && set.running() == 0 {
+        let is_in_catalog = state
+            .topology
             .catalogs
             .iter()
-            .any(|catalog| catalog.sets.contains_key(set))
-        {
-            "start its brokers; if it has left for good, use `mqadmin broker retire`"
+            .any(|catalog| catalog.sets.contains_key(name));
+        let removal = if is_in_catalog {
+            "use `mqadmin broker retire`"
         } else {
-            "start its brokers; if it has left for good, the name servers forget it after absentBrokerKeepTime"
+            "the name servers forget it after absentBrokerKeepTime"
         };
-        found.push(finding(
+        return Some(finding(
             Severity::Error,
             "broker set away",
-            format!("no broker of {set} is registered"),
-            "consumers cannot get the messages that it stores",
+            format!("no broker of {name} is registered"),
+            format!("{name} has no master, and consumers cannot get the messages that it stores"),
+            format!("start its {noun}s; if it has left for good, {removal}"),
+        ));
+    }
+    let (what, reason) = match slaves.is_empty() {
+        true => (
+            format!("{name} has no broker in the routes"),
+            "it takes no messages, and consumers get none",
+        ),
+        false => (
+            format!("{name} has only slaves: {}", slaves.join(", ")),
+            "it takes no messages; consumers get those that the slaves have",
+        ),
+    };
+    let remedy = match state.layout {
+        Layout::Nodes => {
+            "an election takes some seconds. If this lasts, check that the nodes reach each other; `mqadmin broker elections` shows which can become master"
+        }
+        _ if slaves.is_empty() => {
+            "`mqadmin broker elections` shows its members. Start one of the in-sync set; a new set needs brokerId=0 and a brokerRole other than SLAVE"
+        }
+        _ => "start its master; if that is lost, `mqadmin broker elect` makes a slave the master",
+    };
+    Some(finding(Severity::Error, "no master", what, reason, remedy))
+}
+
+fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Finding> {
+    let info = master.replication.as_ref();
+    let severity = if master.needs_slave() {
+        Severity::Error
+    } else {
+        Severity::Warning
+    };
+    if let Some(trouble) = info.and_then(|info| info.trouble.as_ref()) {
+        let reason = format!("{trouble}. Its messages are on one disk only");
+        let remedy = match layout {
+            Layout::SeparateRoles => {
+                "to have slaves, free that port and start the broker again, or choose another listenPort"
+            }
+            Layout::Nodes | Layout::OneProcess => {
+                "to have slaves, free that port and start `minimq` again, or choose another --port"
+            }
+        };
+        return Some(finding(
+            severity,
+            "slaves cannot connect",
+            master.title(),
+            reason,
             remedy,
         ));
     }
+    if info.map_or(set.running() - 1, |info| info.ha_connection_info.len()) > 0 {
+        return None;
+    }
+    let reason = if master.needs_slave() {
+        "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE"
+    } else if master.reports(NEEDS_NO_SLAVE) && !master.reports(IS_LONE_NODE) {
+        "no slave copies it: it takes messages, but they are on one disk only"
+    } else {
+        return None;
+    };
+    let remedy = match layout {
+        Layout::OneProcess => {
+            "start `minimq` without brokerRole; for copies, run `minimq node` on three machines"
+        }
+        Layout::Nodes => {
+            "start the other nodes of --peers; if they run, check that they reach this one"
+        }
+        Layout::SeparateRoles => {
+            "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE"
+        }
+    };
+    Some(finding(
+        severity,
+        "no slave",
+        master.title(),
+        reason,
+        remedy,
+    ))
 }
 
-pub(super) async fn examine(cx: &Context, brokers: &[Told<'_>], found: &mut Vec<Finding>) {
-    let answers = cx
-        .all(brokers, |told| cx.admin.replication(&told.place.addr))
-        .await;
-    for (told, answer) in brokers.iter().zip(answers) {
-        let replication = answer.ok();
-        let others = || {
-            let others = brokers
-                .iter()
-                .filter(|other| same_set(other.place, told.place));
-            others.filter(|other| other.place.id != told.place.id)
-        };
-        let who = format!(
-            "{} ({}) at {}",
-            told.place.broker, told.place.id, told.place.addr
-        );
-        if told.place.id == 0 {
-            found.extend(others().flat_map(|slave| differing_keys(told, slave)));
-        }
-        let trouble = replication.as_ref().and_then(|info| info.trouble.clone());
-        if told.place.id == 0 {
-            let slaves = replication.map_or(others().count(), |info| info.ha_connection_info.len());
-            let role = told.config.get("brokerRole");
-            let needs_no_slave = told.figures.contains_key(NEEDS_NO_SLAVE);
-            let waits = role.is_some_and(|role| role == "SYNC_MASTER") && !needs_no_slave;
-            if let Some(trouble) = trouble {
-                found.push(finding(
-                    if waits { Severity::Error } else { Severity::Warning },
-                    "slaves cannot connect",
-                    who,
-                    format!("{trouble}. Its messages are on one disk only"),
-                    "to have slaves, free that port and start the broker again, or choose another listenPort",
-                ));
-            } else if slaves == 0 && waits {
-                found.push(finding(
-                    Severity::Error,
-                    "no slave",
-                    who,
-                    "brokerRole is SYNC_MASTER, but no slave copies it: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE",
-                    "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE",
-                ));
-            } else if slaves == 0 && needs_no_slave && !told.figures.contains_key(IS_LONE_NODE) {
-                found.push(finding(
-                    Severity::Warning,
-                    "no slave",
-                    who,
-                    "no slave copies it: it takes messages, but they are on one disk only",
-                    "start the other nodes of --peers, or another broker with the same brokerName",
-                ));
-            }
-            continue;
-        }
-        if let Some(trouble) = trouble {
-            found.push(finding(
-                Severity::Error,
-                "nothing copied",
-                who,
-                trouble,
-                "the reason says what helps; until then new messages are on the master's disk only",
-            ));
-            continue;
-        }
-        let Some(master) = others().find(|other| other.place.id == 0) else {
-            continue;
-        };
-        let most = match number(&master.config, "haSlaveFallbehindMax") {
-            most @ 1.. => most,
-            _ => FAR_BEHIND,
-        };
-        let missing = master.end() - told.end();
-        if missing >= most {
-            let size = text::size(u64::try_from(missing).unwrap_or(0));
-            found.push(finding(
-                Severity::Warning,
-                "copy far behind",
-                format!("{who}: {size} are missing"),
-                "they would be lost with the master's disk, and sends do not wait for this slave",
-                "`mqadmin haStatus -i 5` shows whether it catches up; if not, network or disk of the slave are too slow",
-            ));
-        }
-    }
+fn not_copying(slave: &Node) -> Option<Finding> {
+    let trouble = slave.replication.as_ref()?.trouble.as_ref()?;
+    let remedy = "check that it reaches its master, and read the logs of both; until then new messages have one copy less";
+    Some(finding(
+        Severity::Error,
+        "nothing copied",
+        slave.title(),
+        trouble,
+        remedy,
+    ))
 }
 
-/// Broker sets of which only slaves are known.
-pub(super) fn without_master(places: &[Place], found: &mut Vec<Finding>) {
-    for members in places.chunk_by(same_set) {
-        // The first is the one with the least id.
-        if let Some(Place { broker, .. }) = members.first().filter(|first| first.id != 0) {
-            let slaves: Vec<&str> = members.iter().map(|place| place.addr.as_str()).collect();
-            found.push(finding(
-                Severity::Error,
-                "no master",
-                format!("{broker} has only slaves: {}", slaves.join(", ")),
-                "it takes no messages; consumers get those that the slaves have",
-                "start its master; if that is lost, `mqadmin broker elect` makes a slave the master",
-            ));
-        }
-    }
-}
-
-/// Members of elected sets that are gone, and sets that have no others.
-pub(super) async fn absent(
-    cx: &Context,
-    cluster: Option<&str>,
-    places: &[Place],
-    found: &mut Vec<Finding>,
-) {
-    // Name servers without a leader are a finding of their own.
-    let members = absent_members(cx, cluster).await;
-    let mut without_route = BTreeSet::new();
-    for who in members.unwrap_or_default() {
-        let set = who
-            .rsplit_once(" (")
-            .map_or(&*who, |(set, _)| set)
-            .to_owned();
-        if places.iter().all(|place| place.broker != set) && without_route.insert(set.clone()) {
-            found.push(finding(
-                Severity::Error,
-                "no master",
-                format!("{set} has no broker in the routes"),
-                "it takes no messages, and consumers get none",
-                "`mqadmin getSyncStateSet` shows its members. Start one of the in-sync set; a new set needs brokerId=0 and a brokerRole other than SLAVE",
-            ));
-        }
-        found.push(finding(
-            Severity::Warning,
-            "replica away",
-            who,
-            "its set has one copy less, and the next loss may stop all sends",
-            "start it; if it runs, its log says why it does not register",
-        ));
-    }
+fn far_behind(master: &Node, slave: &Node) -> Option<Finding> {
+    let max = match number(&master.config, "haSlaveFallbehindMax") {
+        max @ 1.. => max,
+        _ => FAR_BEHIND,
+    };
+    let missing = slave.broker.missing.filter(|missing| *missing >= max)?;
+    Some(finding(
+        Severity::Warning,
+        "copy far behind",
+        format!("{}: {} are missing", slave.title(), size(missing)),
+        "they would be lost with the master's disk, and sends do not wait for this slave",
+        "`mqadmin broker replicas -i 5` shows whether it catches up; if not, network or disk of the slave are too slow",
+    ))
 }
 
 /// Master and slaves have one name in one cluster.
@@ -270,7 +246,20 @@ pub(super) async fn differing_accounts<'p>(
 }
 
 /// Members whose accounts or white lists are not those of the first of their set, which is the master if there is one.
-pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
+pub(super) async fn accounts(
+    cx: &Context,
+    alive: &[&Place],
+    layout: Layout,
+    found: &mut Vec<Finding>,
+) {
+    let remedy = match layout {
+        Layout::Nodes => {
+            "`mqadmin broker replicas` shows whether it copies its master; give all nodes the same --key and --set"
+        }
+        _ => {
+            "repeat the changes that it missed with `-c`, see `mqadmin broker replicas`, or give both the same keys and files for access control"
+        }
+    };
     let sets = alive.chunk_by(|one, other| same_set(one, other));
     for set in sets.filter(|members| members.len() > 1) {
         for (first, place) in differing_accounts(cx, set).await {
@@ -279,54 +268,39 @@ pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Fin
                 "accounts differ",
                 format!("{} ({}) at {} differs from {}", place.broker, place.id, place.addr, first.addr),
                 "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a failover, deleted accounts may work again and new ones fail",
-                "repeat the changes that it missed with `-c`, see `mqadmin haStatus`, or give both the same keys and files for access control",
+                remedy,
             ));
         }
     }
 }
 
-/// Members without a filter server in a set where another has one. `servers` are by the address of their broker.
-pub(super) fn without_filter_server(
-    places: &[Place],
-    servers: &BTreeMap<String, Vec<String>>,
-    found: &mut Vec<Finding>,
-) {
-    let has_one = |place: &Place| {
-        servers
-            .get(&place.addr)
-            .is_some_and(|list| !list.is_empty())
+/// Members without a filter server in a set where another has one.
+fn without_filter_server(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
+    let has_one = |node: &Node| {
+        state
+            .filter_servers
+            .iter()
+            .any(|server| server.broker_addr == node.addr())
     };
-    let sets = places
-        .chunk_by(same_set)
-        .filter(|set| set.iter().any(has_one));
-    for place in sets.flatten().filter(|place| !has_one(place)) {
-        found.push(finding(
+    if !set.nodes.iter().any(has_one) {
+        return Vec::new();
+    }
+    let reason = "another member of its set has one; while this one is master, consumers with a WebAssembly filter get nothing";
+    let remedy = match state.layout {
+        Layout::Nodes => "start all nodes with the same --filter-servers",
+        _ => "start a mqfiltersrv with this address as connectWhichBroker",
+    };
+    let lacking = set
+        .nodes
+        .iter()
+        .filter(|node| node.role().is_some() && !has_one(node));
+    Vec::from_iter(lacking.map(|node| {
+        finding(
             Severity::Warning,
             "no filter server",
-            format!("{} ({}) at {}", place.broker, place.id, place.addr),
-            "another member of its set has one; while this one is master, consumers with a WebAssembly filter get nothing",
-            "start a mqfiltersrv with this address as connectWhichBroker",
-        ));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_broker_that_has_only_slaves_is_pointed_out() {
-        let place = |broker: &str, id| Place {
-            cluster: "c".to_owned(),
-            broker: broker.to_owned(),
-            id,
-            addr: format!("{broker}{id}:1"),
-        };
-        let mut found = Vec::new();
-        without_master(&[place("a", 0), place("a", 1), place("b", 0)], &mut found);
-        assert_eq!(found, []);
-        without_master(&[place("a", 0), place("b", 1), place("b", 2)], &mut found);
-        let what: Vec<&str> = found.iter().map(|one| one.what.as_str()).collect();
-        assert_eq!(what, ["b has only slaves: b1:1, b2:1"]);
-    }
+            node.title(),
+            reason,
+            remedy,
+        )
+    }))
 }

@@ -1,0 +1,77 @@
+//! The state of a name server.
+
+use std::collections::BTreeSet;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::health::{DEPLOYMENT, Deployment};
+
+use crate::context::Context;
+use crate::queries::health::Health;
+use crate::queries::pairs;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Elections {
+    /// The server holds none, or has not answered.
+    Unknown,
+    NoLeader,
+    HasLeader,
+}
+
+#[derive(Clone)]
+pub(crate) struct NameServer {
+    pub(crate) addr: String,
+    pub(crate) state: Health,
+    pub(crate) elections: Elections,
+    /// The addresses in its routes, or why it gave none.
+    pub(crate) brokers: Result<BTreeSet<String>, String>,
+    pub(super) deployment: Option<Deployment>,
+    /// The number of name servers that elect together.
+    pub(super) group_size: usize,
+}
+
+impl NameServer {
+    pub(super) async fn read_all(cx: &Context) -> Vec<Self> {
+        let addrs = cx.admin.name_servers();
+        cx.all(&addrs, |addr| Self::read(cx, addr)).await
+    }
+
+    async fn read(cx: &Context, addr: &str) -> Self {
+        let (answer, info, leader) = tokio::join!(
+            biased;
+            cx.admin.raw(addr, Command::request(request::GET_NAMESRV_CONFIG)),
+            cx.admin.cluster_info_at(addr),
+            cx.admin.leading_name_server(addr),
+        );
+        let brokers = info.map(|info| {
+            let sets = info.broker_addr_table.into_values();
+            sets.flat_map(|set| set.broker_addrs.into_values())
+                .collect()
+        });
+        Self {
+            addr: addr.to_owned(),
+            state: Health::of_answer(addr, &answer),
+            elections: match leader {
+                Ok(Some(_)) => Elections::HasLeader,
+                Ok(None) => Elections::NoLeader,
+                Err(_) => Elections::Unknown,
+            },
+            brokers: brokers.map_err(|error| error.to_string()),
+            group_size: answer.as_ref().map_or(1, group_size),
+            deployment: answer
+                .ok()
+                .and_then(|answer| Deployment::from_field(answer.ext.get(DEPLOYMENT))),
+        }
+    }
+
+    pub(super) fn can_vote(&self) -> bool {
+        !self.state.is_away() && self.state.disk_failure().is_none()
+    }
+}
+
+fn group_size(answer: &Command) -> usize {
+    let config = pairs(&String::from_utf8_lossy(&answer.body));
+    config
+        .get("controllerDLegerPeers")
+        .map_or(1, |peers| peers.split_terminator(';').count().max(1))
+}

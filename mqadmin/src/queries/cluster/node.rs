@@ -1,0 +1,235 @@
+//! A broker with all that is known of its machine. With separate roles, a node is only that broker.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::body::HaRuntimeInfo;
+use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::internal::health::{
+    DEPLOYMENT, Deployment, Impact, NEEDS_NO_SLAVE, PeerAddresses, Problem, ProblemKind,
+    SYNC_MICROS,
+};
+
+use super::name_server::NameServer;
+use crate::context::{Context, Place};
+use crate::queries::brokers::config;
+use crate::queries::health::Health;
+use crate::queries::overview::{BrokerState, size};
+use crate::report::Colour;
+
+/// A member of an elected set, as the leading name server sees it.
+#[derive(Clone, Copy)]
+pub(crate) struct Membership {
+    pub(super) id: i64,
+    pub(super) is_in_sync: bool,
+    pub(super) is_alive: bool,
+}
+
+pub(crate) struct Node {
+    pub(crate) broker: BrokerState,
+    /// Whether the routes have its broker.
+    pub(crate) is_registered: bool,
+    /// The broker's keys. Empty if it did not give them.
+    pub(crate) config: BTreeMap<String, String>,
+    pub(crate) replication: Option<HaRuntimeInfo>,
+    pub(crate) membership: Option<Membership>,
+    /// Its entry in `--peers`.
+    pub(crate) peer: Option<PeerAddresses>,
+    /// The name server in the same process, if this program was given its address.
+    pub(crate) name_server: Option<NameServer>,
+}
+
+impl Node {
+    /// A node that the routes lack, and that was not asked.
+    pub(crate) fn absent(place: Place) -> Self {
+        Self {
+            broker: BrokerState::absent(place),
+            is_registered: false,
+            config: BTreeMap::new(),
+            replication: None,
+            membership: None,
+            peer: None,
+            name_server: None,
+        }
+    }
+
+    pub(super) async fn read_registered(cx: &Context, place: &Place) -> Self {
+        let mut node = Self::absent(place.clone());
+        node.is_registered = true;
+        node.ask_broker(cx).await;
+        node
+    }
+
+    pub(super) async fn ask_broker(&mut self, cx: &Context) {
+        self.broker = BrokerState::read(cx, &self.broker.place).await;
+        if self.broker.figures.is_ok() {
+            let (config, replication) =
+                tokio::join!(config(cx, self.addr()), cx.admin.replication(self.addr()));
+            self.config = config.unwrap_or_default();
+            self.replication = replication.ok();
+        }
+    }
+
+    /// The broker's address.
+    pub(crate) fn addr(&self) -> &str {
+        &self.broker.place.addr
+    }
+
+    /// Its name in `--peers`, or else its broker's.
+    pub(crate) fn name(&self) -> &str {
+        self.peer
+            .as_ref()
+            .map_or(&self.broker.place.broker, |peer| &peer.name)
+    }
+
+    /// Names it in a finding.
+    pub(crate) fn title(&self) -> String {
+        let Place {
+            broker, id, addr, ..
+        } = &self.broker.place;
+        match &self.peer {
+            Some(peer) => format!("node {} ({broker} at {addr})", peer.name),
+            None if !self.is_registered && self.membership.is_none() => {
+                format!("{broker} at {addr}")
+            }
+            None => format!("{broker} ({id}) at {addr}"),
+        }
+    }
+
+    pub(super) fn deployment(&self) -> Option<Deployment> {
+        Deployment::from_field(self.broker.figure(DEPLOYMENT))
+    }
+
+    pub(crate) fn name_server_addr(&self) -> Option<&str> {
+        self.peer.as_ref()?.name_server.as_deref()
+    }
+
+    pub(crate) fn broker_answers(&self) -> bool {
+        !self.broker.state.is_away()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.broker_answers()
+            || self
+                .name_server
+                .as_ref()
+                .is_some_and(|server| !server.state.is_away())
+    }
+
+    pub(crate) fn is_master(&self) -> bool {
+        self.is_registered && self.broker.place.id == 0
+    }
+
+    pub(crate) fn is_elected(&self) -> bool {
+        self.has_setting("enableControllerMode", "true")
+    }
+
+    /// Whether, as master, it confirms no send without a slave.
+    pub(crate) fn needs_slave(&self) -> bool {
+        self.has_setting("brokerRole", "SYNC_MASTER") && !self.reports(NEEDS_NO_SLAVE)
+    }
+
+    fn has_setting(&self, key: &str, value: &str) -> bool {
+        self.config.get(key).is_some_and(|own| own == value)
+    }
+
+    pub(crate) fn reports(&self, flag: &str) -> bool {
+        self.broker.figure(flag).is_some()
+    }
+
+    pub(super) fn has_lost_vote(&self) -> bool {
+        self.name_server_addr().is_some()
+            && !self
+                .name_server
+                .as_ref()
+                .map_or(self.is_running(), NameServer::can_vote)
+    }
+
+    /// What its broker and its name server report.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
+        let of_name_server = self
+            .name_server
+            .iter()
+            .flat_map(|server| server.state.problems());
+        self.broker.state.problems().iter().chain(of_name_server)
+    }
+
+    /// The broker's worst problem of this kind, unless that is a warning.
+    pub(crate) fn failure(&self, kind: ProblemKind) -> Option<&Problem> {
+        let mut problems = self.broker.state.problems().iter();
+        problems.find(|problem| problem.kind == kind && problem.impact != Impact::Warning)
+    }
+
+    /// By the broker's own limit.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.broker.figure("diskFull") == Some("true")
+    }
+
+    /// A broker leaves out the statistics of its store while reading them would block.
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
+    }
+
+    pub(crate) fn is_in_sync(&self) -> Option<bool> {
+        self.membership
+            .map(|member| member.is_in_sync && self.broker_answers())
+    }
+
+    /// Whether its set could rely on it after a loss. A slow member rejoins the in-sync set when it is needed.
+    pub(super) fn is_dependable(&self) -> bool {
+        let can_store = !self.is_disk_full()
+            && !self.disk_hangs()
+            && self.failure(ProblemKind::Sends).is_none();
+        can_store && (self.is_in_sync() == Some(true) || self.failure(ProblemKind::Disk).is_some())
+    }
+
+    pub(crate) fn role(&self) -> Option<&'static str> {
+        let role = if self.is_master() { "master" } else { "slave" };
+        (self.is_registered && self.broker_answers()).then_some(role)
+    }
+
+    /// Its state in a word or two, with the colour for anything but health.
+    pub(crate) fn health(&self) -> (&'static str, Option<Colour>) {
+        let has_failure = self
+            .problems()
+            .any(|problem| problem.impact != Impact::Warning);
+        match self.broker.state {
+            Health::Away(_) if self.is_running() => ("TROUBLE", Some(Colour::Red)),
+            Health::Away(_) if !self.is_registered && self.peer.is_none() => {
+                ("MISSING", Some(Colour::Red))
+            }
+            _ if self.disk_hangs() => ("DISK HANGS", Some(Colour::Red)),
+            _ if self.is_disk_full() => ("DISK FULL", Some(Colour::Red)),
+            _ if has_failure => ("TROUBLE", Some(Colour::Red)),
+            _ => (self.broker.health(), self.broker.colour()),
+        }
+    }
+
+    pub(crate) fn version(&self) -> Option<&str> {
+        self.broker
+            .figure(MINIMQ_VERSION)
+            .or(self.broker.figure("brokerVersionDesc"))
+    }
+
+    pub(crate) fn sync_micros(&self) -> Option<u64> {
+        self.broker.figure(SYNC_MICROS)?.parse().ok()
+    }
+
+    /// The used part of its disk.
+    pub(crate) fn disk(&self) -> Option<f64> {
+        self.reports("commitLogDiskRatio")
+            .then(|| self.broker.disk())
+    }
+
+    pub(crate) fn lag_text(&self) -> Option<String> {
+        self.broker.missing.map(size)
+    }
+
+    pub(crate) fn sync_text(&self) -> Option<String> {
+        self.sync_micros()
+            .map(|micros| format!("{:.1} ms", micros as f64 / 1000.0))
+    }
+
+    pub(crate) fn disk_text(&self) -> Option<String> {
+        self.disk().map(|used| format!("{:.0} %", used * 100.0))
+    }
+}

@@ -1,0 +1,61 @@
+//! The nodes that keep copies of one log.
+
+use super::node::Node;
+use crate::context::Place;
+use crate::queries::brokers::number;
+
+pub(crate) struct BrokerSet {
+    /// Empty if only the elections remember the set.
+    pub(crate) cluster: String,
+    pub(crate) name: String,
+    /// Empty if nobody remembers more than the set's name.
+    pub(crate) nodes: Vec<Node>,
+}
+
+impl BrokerSet {
+    /// The master of the routes, if it answers.
+    pub(crate) fn master(&self) -> Option<&Node> {
+        self.nodes
+            .iter()
+            .find(|node| node.is_master() && node.broker_answers())
+    }
+
+    pub(crate) fn running(&self) -> usize {
+        self.nodes.iter().filter(|node| node.is_running()).count()
+    }
+
+    /// How many members must have a message: `minInSyncReplicas`.
+    pub(crate) fn required_copies(&self) -> usize {
+        let mut nodes = self.master().into_iter().chain(&self.nodes);
+        let known = nodes.find(|node| !node.config.is_empty());
+        known.map_or(1, |node| {
+            number(&node.config, "minInSyncReplicas").max(1) as usize
+        })
+    }
+
+    pub(crate) fn lacks_members(&self) -> bool {
+        self.running() < self.required_copies()
+    }
+
+    /// The node with this broker address. It is added as absent if the set lacks it.
+    pub(crate) fn node_at(&mut self, addr: &str, id: i64) -> &mut Node {
+        let known = self.nodes.iter().position(|node| node.addr() == addr);
+        let index = known.unwrap_or(self.nodes.len());
+        if known.is_none() {
+            self.nodes.push(Node::absent(Place {
+                cluster: self.cluster.clone(),
+                broker: self.name.clone(),
+                id,
+                addr: addr.to_owned(),
+            }));
+        }
+        &mut self.nodes[index]
+    }
+
+    pub(super) fn measure_lags(&mut self) {
+        let end = self.master().and_then(|master| master.broker.log_end());
+        for node in self.nodes.iter_mut().filter(|node| !node.is_master()) {
+            node.broker.measure_lag(end);
+        }
+    }
+}

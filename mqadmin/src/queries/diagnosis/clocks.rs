@@ -1,0 +1,74 @@
+//! Finds brokers whose clocks differ from this machine's.
+
+use std::collections::BTreeMap;
+
+use super::{Finding, Severity, finding};
+use crate::queries::cluster::Node;
+
+pub(super) fn examine(node: &Node, max_skew_s: u64) -> Option<Finding> {
+    let skew_s = clock_difference_s(node.broker.figures.as_ref().ok()?, node.broker.time_ms)?;
+    (skew_s.unsigned_abs() > max_skew_s).then(|| {
+        finding(
+            Severity::Warning,
+            "clocks apart",
+            format!(
+                "{}: its clock is {skew_s} s from this machine's",
+                node.title()
+            ),
+            "searches by time, delayed messages and retention go by the broker's clock",
+            "synchronise the clocks, by NTP for instance",
+        )
+    })
+}
+
+/// Reads the seconds of `[ 0 days, 0 hours, 10 minutes, 2 seconds ]`.
+fn uptime_s(text: &str) -> Option<i64> {
+    let mut sum = 0;
+    let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
+    while let Some(word) = words.next() {
+        let Ok(count) = word.parse::<i64>() else {
+            continue;
+        };
+        sum += count
+            * match words.next()? {
+                unit if unit.starts_with("day") => 86_400,
+                unit if unit.starts_with("hour") => 3600,
+                unit if unit.starts_with("minute") => 60,
+                unit if unit.starts_with("second") => 1,
+                _ => return None,
+            };
+    }
+    Some(sum)
+}
+
+/// How many seconds a broker's clock differs from this machine's. The broker reports its start time and its uptime,
+/// which add up to its present time.
+fn clock_difference_s(figures: &BTreeMap<String, String>, now_ms: i64) -> Option<i64> {
+    let boot: i64 = figures.get("bootTimestamp")?.parse().ok()?;
+    let uptime = uptime_s(figures.get("runtime")?)?;
+    Some((boot - now_ms) / 1000 + uptime)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brokers_clock_is_told_from_its_start_and_its_running_time() {
+        assert_eq!(
+            uptime_s("[ 1 days, 2 hours, 3 minutes, 4 seconds ]"),
+            Some(93_784)
+        );
+        assert_eq!(uptime_s("[ 4 weeks ]"), None);
+        let figures = BTreeMap::from([
+            ("bootTimestamp".to_owned(), "1000000000".to_owned()),
+            (
+                "runtime".to_owned(),
+                "[ 0 days, 0 hours, 1 minutes, 40 seconds ]".to_owned(),
+            ),
+        ]);
+        assert_eq!(clock_difference_s(&figures, 1_000_100_000), Some(0));
+        assert_eq!(clock_difference_s(&figures, 1_000_040_000), Some(60));
+        assert_eq!(clock_difference_s(&BTreeMap::new(), 0), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! Makes one finding of a disk that is full, slow or hung, however many roles it hinders.
+
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+
+use super::{Finding, Severity, finding, reported};
+use crate::queries::cluster::Node;
+use crate::queries::disk;
+
+const FREE_SPACE: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
+                          `mqadmin cluster alter --set fileReservedTime=HOURS` shortens the retention";
+
+pub(super) fn examine(node: &Node) -> Option<Finding> {
+    let problems = Vec::from_iter(
+        node.problems()
+            .filter(|problem| is_about_disk(node, problem)),
+    );
+    let reasons = Vec::from_iter(problems.iter().map(|problem| problem.reason.as_str())).join("; ");
+    if let Some(limit) = disk::near_limit(node.broker.disk(), &node.config) {
+        let what = format!("{}: {} used", node.title(), node.disk_text()?);
+        let reason = if reasons.is_empty() {
+            format!("at {:.0} % the broker refuses messages", limit * 100.0)
+        } else {
+            reasons
+        };
+        return Some(finding(
+            Severity::Error,
+            "disk near its limit",
+            what,
+            reason,
+            FREE_SPACE,
+        ));
+    }
+    let impact = problems.iter().map(|problem| problem.impact).min()?;
+    let mut found = reported::of_problem(
+        &node.title(),
+        &Problem::new(impact, ProblemKind::Disk, reasons),
+    );
+    if impact == Impact::Warning {
+        FREE_SPACE.clone_into(&mut found.remedy);
+    }
+    Some(found)
+}
+
+fn is_about_disk(node: &Node, problem: &Problem) -> bool {
+    match problem.kind {
+        // The refusal says more than the warning that it will come.
+        ProblemKind::Disk if problem.impact == Impact::Warning => {
+            !node.is_disk_full() || node.failure(ProblemKind::Sends).is_none()
+        }
+        ProblemKind::Disk => true,
+        ProblemKind::Sends => node.is_disk_full(),
+        _ => false,
+    }
+}
+
+/// Whether the disk keeps the node from voting or copying.
+pub(super) fn has_failed(node: &Node) -> bool {
+    node.problems()
+        .any(|problem| problem.impact == Impact::NotReady && is_about_disk(node, problem))
+}
+
+/// Whether the finding of the disk stands for this problem.
+pub(super) fn explains(node: &Node, problem: &Problem) -> bool {
+    match problem.kind {
+        ProblemKind::Disk => true,
+        ProblemKind::Elections | ProblemKind::Replication | ProblemKind::Registration => {
+            has_failed(node)
+        }
+        _ => is_about_disk(node, problem),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::internal::health::ProblemList;
+
+    use super::*;
+    use crate::context::Place;
+    use crate::queries::health::Health;
+
+    fn node(used: &str, limit: Option<&str>) -> Node {
+        let mut node = Node::absent(Place {
+            cluster: "c".into(),
+            broker: "b".into(),
+            id: 0,
+            addr: "b:1".into(),
+        });
+        node.broker.figures = Ok([("commitLogDiskRatio".into(), used.into())].into());
+        node.config
+            .extend(limit.map(|limit| ("diskSpaceWarningLevelRatio".to_owned(), limit.to_owned())));
+        node
+    }
+
+    #[test]
+    fn a_disk_near_its_limit_is_one_finding_with_the_brokers_reason() {
+        let mut problems = ProblemList::default();
+        problems.add(Impact::Warning, ProblemKind::Disk, Some("it fills up"));
+        let mut node = node("0.86", None);
+        node.broker.state = Health::Reported(problems);
+        let found = examine(&node).unwrap();
+        assert_eq!(
+            (found.severity, &*found.reason),
+            (Severity::Error, "it fills up")
+        );
+        assert!(node.problems().all(|problem| explains(&node, problem)));
+    }
+
+    #[test]
+    fn a_disk_counts_as_near_its_limit_by_the_brokers_own_key() {
+        assert!(examine(&node("0.86", None)).is_some());
+        assert!(examine(&node("0.86", Some("0.95"))).is_none());
+        assert!(examine(&node("0.99", Some("95"))).is_some());
+        assert!(examine(&node("0.99", Some("100"))).is_none());
+    }
+}

@@ -1,0 +1,115 @@
+//! Finds nodes and brokers that are down, or report problems.
+
+use super::{Finding, Severity, causes, disks, finding, reported};
+use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
+use crate::queries::health::Health;
+
+pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if state.layout != Layout::Nodes && state.registered().is_empty() {
+        found.push(finding(
+            Severity::Error,
+            "no broker",
+            "no broker is registered at the name servers",
+            "nothing can be sent or consumed",
+            "start a broker; if one runs, its log says why it is not registered, such as a wrong address or account",
+        ));
+    }
+    for set in &state.sets {
+        for node in &set.nodes {
+            match &node.broker.state {
+                _ if causes::is_lost(state, node) => found.push(lost(state, set, node)),
+                Health::Away(why) if node.is_registered || node.is_running() => {
+                    found.push(
+                        disks::examine(node)
+                            .unwrap_or_else(|| unreachable(state.layout, node, why)),
+                    );
+                }
+                // A set without any broker is one finding.
+                Health::Away(_) if set.running() == 0 => {}
+                Health::Away(_) => found.push(unregistered(node)),
+                health @ Health::NeedsAccount => {
+                    found.extend(reported::of_health(&node.title(), health))
+                }
+                Health::Reported(_) => found.extend(problems(state, set, node)),
+            }
+        }
+    }
+    found
+}
+
+fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
+    let is_halted = causes::is_halted(state, set);
+    let effect = if set.running() == 0 {
+        "can neither take nor deliver messages"
+    } else if set.lacks_members() {
+        "has too few nodes to take messages"
+    } else if is_halted {
+        "takes no messages until a node that has all of them is elected master"
+    } else {
+        "has one copy less"
+    };
+    // The whole cluster depends on the name servers of the first set.
+    let is_error = is_halted || node.is_registered || node.name_server_addr().is_some();
+    finding(
+        if is_error {
+            Severity::Error
+        } else {
+            Severity::Warning
+        },
+        "replica away",
+        node.title(),
+        format!("the node does not answer, so {} {effect}", set.name),
+        "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, check its log and its network",
+    )
+}
+
+fn unreachable(layout: Layout, node: &Node, why: &str) -> Finding {
+    let remedy = match layout {
+        Layout::OneProcess => {
+            "start `minimq` with a --host that clients reach; behind mapped ports, give -n the gateway (port 8081)"
+        }
+        Layout::Nodes => {
+            "check the node's log and disk, and open this port; behind mapped ports, give -n the gateway (port 8081)"
+        }
+        Layout::SeparateRoles => {
+            "see that the broker runs; if it does, set brokerIP1 to an address that clients reach and open the port, or give -n the gateway (port 8081)"
+        }
+    };
+    finding(
+        Severity::Error,
+        "address not reached",
+        node.title(),
+        why,
+        remedy,
+    )
+}
+
+fn unregistered(node: &Node) -> Finding {
+    finding(
+        Severity::Warning,
+        "replica away",
+        node.title(),
+        "its set has one copy less, and the next loss may stop all sends",
+        "start it; if it runs, its log says why it does not register",
+    )
+}
+
+fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
+    // A finding about the replicas has this reason, and a better remedy.
+    let of_replication = node
+        .replication
+        .as_ref()
+        .and_then(|info| info.trouble.as_ref());
+    let own = node.problems().filter(|problem| {
+        !disks::explains(node, problem)
+            && !causes::is_symptom(state, set, problem)
+            && of_replication != Some(&problem.reason)
+    });
+    let mut found = Vec::from_iter(disks::examine(node));
+    found.extend(own.map(|problem| reported::of_problem(&node.title(), problem)));
+    if !node.is_registered && node.broker.state.is_well() {
+        found.push(unregistered(node));
+    }
+    found
+}

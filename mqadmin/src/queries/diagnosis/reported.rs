@@ -1,0 +1,65 @@
+//! Turns the problems that servers report themselves into findings.
+
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+
+use super::{Finding, Severity, UNWELL, finding};
+use crate::queries::health::{Health, NEEDS_ACCOUNT};
+
+pub(super) fn of_health(who: &str, health: &Health) -> Vec<Finding> {
+    if *health == Health::NeedsAccount {
+        return vec![finding(
+            Severity::Error,
+            "not examined",
+            who,
+            NEEDS_ACCOUNT,
+            "use an admin account",
+        )];
+    }
+    Vec::from_iter(
+        health
+            .problems()
+            .iter()
+            .map(|problem| of_problem(who, problem)),
+    )
+}
+
+pub(super) fn of_problem(who: &str, problem: &Problem) -> Finding {
+    let (severity, kind) = match problem.impact {
+        Impact::NotReady | Impact::Degraded => (Severity::Error, UNWELL),
+        Impact::Warning => (Severity::Warning, "at risk"),
+    };
+    finding(severity, kind, who, &problem.reason, remedy(problem.kind))
+}
+
+/// The next step, in words that hold for every way to run a cluster.
+fn remedy(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",
+        ProblemKind::Access => "correct the account, file or setting that is named above",
+        ProblemKind::Archive => {
+            "check the archive's storage; `mqadmin archive describe` shows what waits"
+        }
+        ProblemKind::Catalog => "`mqadmin cluster status` shows what each set waits for",
+        ProblemKind::Disk => {
+            "check this machine's disk: free space if it is full, and replace it if it stays slow or hangs"
+        }
+        ProblemKind::Elections | ProblemKind::Registration => {
+            "check that the other machines run, and that this one reaches them"
+        }
+        ProblemKind::Filters => {
+            "`mqadmin filter list` shows the filters, and `filter test` tries one on stored messages"
+        }
+        ProblemKind::Offsets => {
+            "check that every broker set has a master, and that this one reaches them"
+        }
+        ProblemKind::Replication => {
+            "`mqadmin broker replicas` shows whether the copies catch up; if not, check the network between the machines"
+        }
+        ProblemKind::Retention => "check this machine's clock and disk",
+        ProblemKind::Sends => {
+            "bring back the disk space or the members that it lacks, or change the setting with `mqadmin broker alter`"
+        }
+        ProblemKind::Store => "check this machine's disk, and read this server's log",
+        ProblemKind::Tls => "correct the certificate or the TLS setting that is named above",
+    }
+}

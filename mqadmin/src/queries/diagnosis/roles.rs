@@ -1,0 +1,136 @@
+//! Finds the problems of name servers and filter servers that the findings of their nodes do not cover.
+
+use super::{Finding, Severity, causes, disks, finding, reported};
+use crate::queries::cluster::{ClusterState, Elections, Layout, NameServer};
+use crate::queries::health::Health;
+use crate::queries::overview::FilterServerState;
+
+pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
+    let mut found = disagreements(state);
+    // `-n` may have other names for the nodes than `--peers`.
+    let mut unmatched = causes::lost_nodes(state)
+        .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
+    for server in &state.name_servers {
+        let node = state.nodes().find(|node| {
+            node.name_server
+                .as_ref()
+                .is_some_and(|own| own.addr == server.addr)
+        });
+        let is_covered = match node {
+            Some(node) => server.brokers.is_ok() || !node.is_running(),
+            None => server.state.is_away() && unmatched.next().is_some(),
+        };
+        if !is_covered {
+            found.extend(name_server(state.layout, server));
+        }
+    }
+    found.extend(
+        state
+            .filter_servers
+            .iter()
+            .flat_map(|server| filter_server(state, server)),
+    );
+    found
+}
+
+fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
+    if let Err(why) = &server.brokers {
+        let remedy = match layout {
+            Layout::SeparateRoles => {
+                "start it; if it runs, check its address in -n, and that its port is open"
+            }
+            Layout::Nodes | Layout::OneProcess => {
+                "check this address in -n or in the context, and that its port is open"
+            }
+        };
+        let why = match &server.state {
+            Health::Away(first_error) => first_error,
+            _ => why,
+        };
+        return vec![finding(
+            Severity::Error,
+            "name server away",
+            &server.addr,
+            why,
+            remedy,
+        )];
+    }
+    // A name server with a failing disk would not be helped by starting others.
+    if server.elections == Elections::NoLeader && server.state.disk_failure().is_none() {
+        return vec![finding(
+            Severity::Error,
+            "name server without leader",
+            &server.addr,
+            "it takes no part in elections; a lost master is replaced only while more than half of the name servers do",
+            "start the other name servers; if they run, this one's log names the cause, such as a lost disk",
+        )];
+    }
+    reported::of_health(&format!("name server {}", server.addr), &server.state)
+}
+
+/// Finds name servers that know other brokers than the first one.
+fn disagreements(state: &ClusterState) -> Vec<Finding> {
+    let mut routes = state
+        .name_servers
+        .iter()
+        .filter_map(|server| Some((&server.addr, server.brokers.as_ref().ok()?)));
+    let Some((first, expected)) = routes.next() else {
+        return Vec::new();
+    };
+    let remedy = match state.layout {
+        Layout::OneProcess => "give -n only the addresses of one cluster",
+        Layout::Nodes => {
+            "check that the nodes reach each other, and that they agree on --peers and --join"
+        }
+        Layout::SeparateRoles => "see that namesrvAddr of those brokers lists every name server",
+    };
+    // Each name server drops a failed node in its own time.
+    let has_failed = |addr: &str| {
+        state.nodes().any(|node| {
+            node.addr() == addr && (causes::is_lost(state, node) || disks::has_failed(node))
+        })
+    };
+    let mut found = Vec::new();
+    for (server, own) in routes {
+        let differing = expected.symmetric_difference(own).map(String::as_str);
+        let differing = Vec::from_iter(differing.filter(|addr| !has_failed(addr)));
+        if !differing.is_empty() {
+            let what = format!("{server} and {first} differ on {}", differing.join(", "));
+            let reason = "clients of one of them do not see all brokers";
+            found.push(finding(
+                Severity::Error,
+                "name servers disagree",
+                what,
+                reason,
+                remedy,
+            ));
+        }
+    }
+    found
+}
+
+fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Finding> {
+    let who = format!("filter server {}", server.addr);
+    let is_broker_silent = state
+        .nodes()
+        .any(|node| node.addr() == server.broker_addr && !node.broker_answers());
+    let remedy = match state.layout {
+        Layout::SeparateRoles => {
+            "see that it runs, and that clients reach the address that it advertises"
+        }
+        _ if is_broker_silent => return Vec::new(),
+        Layout::Nodes | Layout::OneProcess => "open this port",
+    };
+    let Health::Away(why) = &server.state else {
+        return reported::of_health(&who, &server.state);
+    };
+    let remedy =
+        format!("{remedy}; behind mapped ports, give clients and -n the gateway (port 8081)");
+    vec![finding(
+        Severity::Error,
+        "address not reached",
+        who,
+        why,
+        remedy,
+    )]
+}
