@@ -196,7 +196,11 @@ class Engine:
     def name(self, name: str, ip: str) -> None:
         """Stands in for DNS."""
         self.names[name] = ip
-        (self.folder / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{ip} {name}\n" for name, ip in self.names.items()))
+        (self.folder / "hosts").touch()
+        # A server that is starting must never find the file empty. A rename would not reach the mounts.
+        with (self.folder / "hosts").open("r+") as hosts:
+            hosts.write("127.0.0.1 localhost\n" + "".join(f"{ip} {name}\n" for name, ip in self.names.items()))
+            hosts.truncate()
 
 
 class Container:
