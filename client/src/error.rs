@@ -247,7 +247,7 @@ pub enum Error {
     },
     /// A queue stops at a message that this client cannot read.
     #[error(
-        "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with the feature of its compression, or pass it with seek or `mqadmin skipMessage`"
+        "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with the feature of its compression, or pass it with seek or `mqadmin group skip`"
     )]
     Unreadable {
         /// The queue.

@@ -55,7 +55,7 @@ fn second_meaning(command: &Command, word: &str, next: Option<&str>) -> Option<S
     })
 }
 
-fn with_long_name<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+pub(crate) fn with_long_name<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|arg| {
         arg.get_long() == Some(name) || arg.get_all_aliases().unwrap_or_default().contains(&name)
     })
@@ -71,11 +71,13 @@ fn last_option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
         if last.is_some_and(takes_value) {
             return None;
         }
-        last = Some(
-            command
-                .get_arguments()
-                .find(|arg| arg.get_short() == Some(letter))?,
-        );
+        last = Some(command.get_arguments().find(|arg| {
+            arg.get_short() == Some(letter)
+                || arg
+                    .get_all_short_aliases()
+                    .unwrap_or_default()
+                    .contains(&letter)
+        })?);
     }
     last
 }

@@ -123,6 +123,50 @@ pub(crate) fn is_denied(error: &Error) -> bool {
     )
 }
 
+/// Whether a broker has refused a request about users because it has none.
+#[cfg(feature = "console")]
+pub(crate) fn has_no_users(error: &Error) -> bool {
+    let Error::Refused { remark, .. } = error else {
+        return false;
+    };
+    let reason = remark.trim_start_matches(USER_REMARK).trim_start();
+    matches!(AccessProblem::of(reason), Some(AccessProblem::UsersOff))
+}
+
+/// Why a server does not know who calls.
+pub(crate) enum AccessProblem<'r> {
+    UsersOff,
+    Anonymous,
+    UnknownUser(&'r str),
+    WrongPassword(&'r str),
+}
+
+impl<'r> AccessProblem<'r> {
+    pub(crate) fn of(reason: &'r str) -> Option<Self> {
+        // RocketMQ appends a line of its stack trace, after a comma.
+        let user_after = |start: &str| reason.strip_prefix(start)?.split(", ").next();
+        if reason.starts_with("this broker has no users")
+            || reason.starts_with("access control is off")
+        {
+            Some(Self::UsersOff)
+        } else if reason.starts_with("No accessKey is configured") {
+            Some(Self::Anonymous)
+        } else if let Some(user) = user_after("No acl config for ") {
+            Some(Self::UnknownUser(user))
+        } else {
+            user_after("Check signature failed for accessKey=").map(Self::WrongPassword)
+        }
+    }
+}
+
+/// A remark without the Java class at its start.
+pub(crate) fn without_exception(remark: &str) -> &str {
+    match remark.split_once("Exception: ") {
+        Some((class, reason)) if !class.contains(' ') => reason,
+        _ => remark,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::option_names;
 use crate::report::Report;
 use crate::values::boolean;
 
@@ -95,10 +96,13 @@ impl CommandSpec {
 
     /// A parser whose help calls the command by another name, which is a noun and a verb.
     pub(crate) fn to_clap_as(&self, name: &str) -> Command {
-        let own = self
+        let mut own = self
             .run
             .declare(Command::new(self.name))
             .mut_args(with_conventions);
+        if name.contains(' ') {
+            own = own.mut_args(option_names::in_verb);
+        }
         let takes_o = own.get_arguments().any(|arg| arg.get_short() == Some('o'));
         let takes_words = own
             .get_positionals()

@@ -158,6 +158,10 @@ const SUPERSEDED: &[(&str, &str)] = &[
     ("updateAccountQuota", "quota set"),
     ("getBrokerConfig", "broker describe"),
     ("updateBrokerConfig", "broker alter"),
+    ("skipMessage", "group skip"),
+    ("setQueueOffset", "group move"),
+    ("setConsumeMode", "group mode"),
+    ("timerList", "timer list"),
     ("electMaster", "broker elect"),
     ("archiveStatus", "archive describe"),
 ];

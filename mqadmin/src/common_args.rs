@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use crate::failure::Failure;
 use crate::report::Form;
 use crate::saved_contexts::{ContextFolder, SavedContext};
-use crate::values::{WrongValue, within};
+use crate::values::{WrongValue, in_seconds, within};
 
 /// Longest time for one request, s.
 const MAX_TIMEOUT_S: f64 = 3600.0;
@@ -35,8 +35,8 @@ pub(crate) struct CommonArgs {
     /// Connects with TLS [default: MINIMQ_TLS_ENABLE, else no]
     #[arg(long)]
     pub(crate) tls: bool,
-    /// Time for one request [default: 5; those that brokers pass on: 15]
-    #[arg(long, value_name = "SECONDS", value_parser = timeout)]
+    /// Time for one request [default: 5s; those that brokers pass on: 15s]
+    #[arg(long, value_name = "TIME", value_parser = timeout)]
     pub(crate) timeout: Option<Duration>,
     /// Servers asked at once [default: 16]
     #[arg(long, value_name = "N", value_parser = within(1..=MAX_PARALLEL))]
@@ -91,13 +91,13 @@ fn form() -> impl TypedValueParser<Value = Form> {
 }
 
 fn timeout(text: &str) -> Result<Duration, WrongValue> {
-    match text.trim().parse::<f64>() {
-        Ok(seconds) if seconds > 0.0 && seconds <= MAX_TIMEOUT_S => {
+    match in_seconds(text) {
+        Some(seconds) if seconds > 0.0 && seconds <= MAX_TIMEOUT_S => {
             Ok(Duration::from_secs_f64(seconds))
         }
         _ => Err(WrongValue::new(
             text,
-            format!("seconds, above 0 and up to {MAX_TIMEOUT_S}"),
+            format!("a time such as 500ms or 30s, above 0 and up to {MAX_TIMEOUT_S} s"),
         )),
     }
 }

@@ -1,10 +1,12 @@
 //! Finds the command that a line means. `topic create Orders` is a noun's verb, while `topic create -t Orders` spells `updateTopic`.
 
+use std::io::IsTerminal;
+
 use clap::Command;
 use clap::error::ErrorKind;
 
 use crate::arguments::normalise;
-use crate::command::CommandSpec;
+use crate::command::{CommandSpec, Mode, is_own};
 use crate::command_list::{called, verbs};
 use crate::commands::nouns::Noun;
 use crate::failure::Failure;
@@ -32,6 +34,7 @@ pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["replay", "redrive", "retry", "resend"],
     &["elect", "promote", "failover"],
     &["grant", "allow"],
+    &["recall", "cancel"],
 ];
 
 /// A command, and the words after its name.
@@ -44,7 +47,25 @@ pub(crate) struct Call<'w> {
 
 impl Call<'_> {
     pub(crate) fn parser(&self) -> Command {
-        self.spec.to_clap_as(&self.name)
+        let parser = self.spec.to_clap_as(&self.name);
+        // Scripts for the stock tool read the help of flat commands, and `context add` is about the common options.
+        let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
+        if is_for_script || self.spec.run.mode() == Mode::SavesAccess {
+            return parser;
+        }
+        let example = parser.get_after_help().cloned().unwrap_or_default();
+        parser
+            .mut_args(|arg| if is_own(&arg) { arg } else { arg.hide(true) })
+            .after_help(format!(
+                "{example}\n\n'mqadmin help options' lists the options of every command."
+            ))
+    }
+
+    /// Whether a line with this first word names the command in the manner of RocketMQ's tool, as `topicList` does.
+    pub(crate) fn is_stock_style(&self, first_word: &str) -> bool {
+        let name = self.spec.name;
+        name.eq_ignore_ascii_case(first_word)
+            && (name.contains(char::is_uppercase) || name == "producer")
     }
 
     fn check(&self) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 
 use crate::cause::{Cause, Item, is_denied};
+use crate::{dialect, wording};
 
 /// The class of a failure. Its number is the exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,10 +169,13 @@ impl Failure {
         }
     }
 
-    /// The text with the result code, which scripts look for.
+    /// Plain words for a person, and otherwise the text with the result code, which scripts look for.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe(error),
+            Self::UnknownCluster { cluster, known } if dialect::is_plain() => {
+                format!("There is no cluster {cluster}. Known: {known}")
+            }
             other => other.to_string(),
         }
     }
@@ -194,13 +198,26 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
 
 /// An error with its code at the end, in the form that scripts for the stock tool look for.
 fn describe(error: &Error) -> String {
-    let text = error.to_string();
+    if dialect::is_plain() {
+        return without_next_attempt(wording::plain(error));
+    }
+    let text = without_next_attempt(error.to_string());
     let Some(code) = error.code() else {
         return text;
     };
     let name = response::name(code).unwrap_or("unknown");
     let text = text.replacen(&format!("code {code} ({name})"), name, 1);
     format!("{text} (CODE: {code})")
+}
+
+/// The transport says when it would connect again, but a command that has failed makes no further attempt.
+fn without_next_attempt(text: String) -> String {
+    if let Some((before, rest)) = text.split_once(", next attempt in ")
+        && let Some((_, after)) = rest.split_once(" ms")
+    {
+        return format!("{before}{after}");
+    }
+    text
 }
 
 fn with_addr(text: String, addr: &str) -> String {
@@ -247,7 +264,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             return remedy(cause);
         }
         Error::NameServers { .. } | Error::NoNameServer => {
-            "give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876), and see that mqnamesrv runs, or the node"
+            "Is `minimq` running? If it runs elsewhere, give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876)"
         }
         Error::TopicNotFound { .. } => {
             "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
@@ -263,23 +280,25 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::Call(_) => {
             "check that the broker is running and that its brokerIP1 is reachable from here"
         }
-        Error::NoFilterServer { .. } => "start mqfiltersrv beside the broker",
+        Error::NoFilterServer { .. } => {
+            "`mqadmin cluster health` checks the filter servers. With separate roles, start mqfiltersrv beside the broker"
+        }
         Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
         Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
             RefusalKind::NotMaster | RefusalKind::Stopping => {
-                "`mqadmin cluster list` shows the master as broker 0; during a handover, try again in a few seconds"
+                "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
             }
             RefusalKind::DiskFull => {
                 "free some space on the broker's disk, or delete old messages with `mqadmin deleteExpiredCommitLog`"
             }
             RefusalKind::TooFewInSync | RefusalKind::NoSlave => {
-                "start the missing slaves; `mqadmin haStatus` shows them"
+                "start the missing slaves; `mqadmin broker replicas` shows them"
             }
             RefusalKind::Quota => {
                 "send more slowly, or raise the quota; `mqadmin quota list` shows its use"
             }
             RefusalKind::Unconfirmed => {
-                "`mqadmin haStatus` shows the slaves; repeat the command when they are in sync"
+                "`mqadmin broker replicas` shows the slaves; repeat the command when they are in sync"
             }
             _ => "the broker's log says more",
         },
@@ -312,12 +331,14 @@ fn remedy(cause: Cause) -> Option<&'static str> {
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
+        // The plain wording has the remedy.
+        Cause::AccessControlOff if dialect::is_plain() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }
         Cause::FixedKey => "such keys are changed in the file only, with a restart",
         Cause::UserDenied => {
-            "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `user grant` or `user alter`"
+            "a Super user sees the rule with `mqadmin user check`, and changes it with `user grant` or `user alter`"
         }
         Cause::UnknownKey => {
             "`mqadmin broker describe BROKER --all` and `mqadmin getNamesrvConfig` show the keys"

@@ -1,10 +1,14 @@
 //! The lists of commands, and the answer to an unknown one.
 
+use std::io::IsTerminal;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Args, Command};
 use minimq_common::similar::most_similar;
 
 use crate::command_list::{families, similar, verb_for, verbs};
 use crate::commands::nouns::{NOUNS, Noun, Verb};
+use crate::common_args::CommonArgs;
 use crate::dispatch::{SYNONYMS, verb_of};
 use crate::failure::Failure;
 
@@ -12,7 +16,7 @@ use crate::failure::Failure;
 #[cfg(all(test, feature = "console"))]
 mod reference;
 
-const VERBS_PER_LINE: usize = 9;
+const VERBS_PER_LINE: usize = 11;
 
 enum Suggestion {
     /// Suggested if the noun that was typed has this verb.
@@ -66,7 +70,7 @@ const RELATED: &[(Suggestion, &[&str])] = &[
         Suggestion::Verb("show"),
         &["peek", "read", "view", "consume", "search"],
     ),
-    (Suggestion::Verb("seek"), &["replay", "rewind", "skip"]),
+    (Suggestion::Verb("seek"), &["replay", "rewind"]),
     (Suggestion::Verb("pause"), &["stop", "disable"]),
     (Suggestion::Verb("resume"), &["start", "enable"]),
     (Suggestion::Verb("grant"), &["deny", "acl", "permit"]),
@@ -74,6 +78,10 @@ const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Command("topic search --id"),
         &["why", "explain"],
+    ),
+    (
+        Suggestion::Command("topic produce --count"),
+        &["bench", "benchmark", "perf"],
     ),
     (Suggestion::Command("quota set"), &["limit", "throttle"]),
     (
@@ -93,12 +101,12 @@ const OPTION_TIPS: &[OptionTip] = &[
     OptionTip {
         noun: "topic",
         guesses: &["--retention", "--ttl", "--max-age"],
-        instead: "retention is a setting, as in `mqadmin topic alter Orders --set reserve.time=30d`",
+        instead: "a topic gets its retention as in `mqadmin topic alter Orders --retention 30d`",
     },
     OptionTip {
         noun: "cluster",
         guesses: &["--retention"],
-        instead: "retention is a setting in hours, as in `mqadmin cluster alter --set fileReservedTime=168`",
+        instead: "retention is a setting, as in `mqadmin cluster alter --set fileReservedTime=7d`",
     },
     OptionTip {
         noun: "quota",
@@ -111,7 +119,8 @@ const OPTION_TIPS: &[OptionTip] = &[
 pub(crate) fn overview() -> String {
     let nouns = String::from_iter(NOUNS.iter().map(|noun| {
         let verbs = Vec::from_iter(noun.verbs.iter().map(Verb::word));
-        let lines = Vec::from_iter(verbs.chunks(VERBS_PER_LINE).map(|line| line.join(" ")));
+        let per_line = verbs.len().div_ceil(verbs.len().div_ceil(VERBS_PER_LINE));
+        let lines = Vec::from_iter(verbs.chunks(per_line).map(|line| line.join(" ")));
         format!("  {:<8} {}\n", noun.name, lines.join("\n           "))
     }));
     format!(
@@ -121,14 +130,22 @@ pub(crate) fn overview() -> String {
   export, diff, apply    Keep its topics, groups and users in a YAML file
   backup, restore        Copy a broker's data, and bring it back
 
-Examples:
-  mqadmin topic create Orders --queues 4 --set reserve.time=30d
-  mqadmin group describe billing
+Example: mqadmin topic create Orders --queues 4 --retention 30d
 
 'mqadmin NOUN' explains the verbs, and 'mqadmin NOUN VERB --help' the options.
+'mqadmin help options' lists the options of every command.
 'mqadmin help' lists all other commands, including those of RocketMQ's tool.
 "
     )
+}
+
+pub(crate) fn common_options() -> String {
+    let parser = CommonArgs::augment_args(Command::new("mqadmin"));
+    parser
+        .disable_help_flag(true)
+        .help_template("{all-args}")
+        .render_help()
+        .to_string()
 }
 
 pub(crate) fn of_noun(noun: &Noun) -> String {
@@ -165,7 +182,7 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
             .or_else(|| with_any_noun(word).filter(|_| nouns_with(word) == 1))
             .or_else(|| similar(&format!("{}{word}", noun.name)).map(taught_name));
         let meant = question(meant);
-        let mut lines = vec![format!("The sub command {name} {word} not exist.{meant}")];
+        let mut lines = vec![no_such_command(&format!("{name} {word}")) + &meant];
         lines.extend(of_noun(noun).lines().map(str::to_owned));
         return lines;
     }
@@ -194,9 +211,18 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
         })
         .or_else(related);
     vec![
-        format!("The sub command {name} not exist.{}", question(meant)),
+        no_such_command(name) + &question(meant),
         "  try: mqadmin --help".to_owned(),
     ]
+}
+
+/// Scripts get the sentence of the stock tool.
+fn no_such_command(typed: &str) -> String {
+    if std::io::stderr().is_terminal() {
+        format!("Unknown command \"{typed}\".")
+    } else {
+        format!("The sub command {typed} not exist.")
+    }
 }
 
 /// Replaces the parser's tips for an unknown option, if it is a common guess.

@@ -22,6 +22,7 @@ mod console;
 mod console;
 mod context;
 mod credentials;
+mod dialect;
 mod dispatch;
 mod failure;
 mod help;
@@ -29,6 +30,7 @@ mod idle_options;
 #[doc(hidden)]
 pub mod internal;
 mod operations;
+mod option_names;
 mod parse;
 mod period;
 mod plan;
@@ -46,6 +48,7 @@ mod tls;
 mod topology;
 mod values;
 mod when;
+mod wording;
 
 #[doc(hidden)]
 pub use commands::cluster_catalog::init_catalog;

@@ -7,6 +7,7 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 
+use crate::arguments::with_long_name;
 use crate::command::{SURPLUS, has_type, is_own, name_of, takes_value};
 use crate::failure::Failure;
 use crate::values::{FreeText, OrEmpty, WrongValue};
@@ -72,9 +73,7 @@ fn check_values(command: &Command, arg: &Arg, texts: &ArgMatches) -> Result<(), 
 }
 
 fn has_option(command: &Command, long: &str) -> bool {
-    command
-        .get_arguments()
-        .any(|arg| arg.get_long() == Some(long))
+    with_long_name(command, long).is_some()
 }
 
 fn as_typed(arg: &Arg) -> String {

@@ -7,8 +7,11 @@ use minimq_common::internal::{escape_line, escape_lines};
 use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::table;
 pub(crate) use crate::table::{Colour, Row};
+use crate::{dialect, screen, table};
+
+/// The width of a terminal that does not report one.
+const DEFAULT_WIDTH: usize = 100;
 
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,7 +30,7 @@ enum Block {
     Table {
         headings: Vec<&'static str>,
         rows: Vec<Row>,
-        /// Columns that a narrow screen leaves out, starting with the first. `None` prints all lines unchanged.
+        /// Columns that a narrow screen leaves out, starting with the first. With `None`, only the plain dialect is fitted.
         spare: Option<&'static [&'static str]>,
     },
 }
@@ -41,6 +44,7 @@ pub(crate) struct Report {
     warnings: Vec<String>,
     /// Everything has been shown already.
     quiet: bool,
+    found_nothing: bool,
 }
 
 impl Report {
@@ -169,6 +173,21 @@ impl Report {
         self
     }
 
+    /// Marks a deletion of something that does not exist, which needs no confirmation.
+    pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
+        self.found_nothing = is_absent;
+        self
+    }
+
+    pub(crate) fn has_found_nothing(&self) -> bool {
+        self.found_nothing && self.partly.is_empty()
+    }
+
+    pub(crate) fn without_warnings(mut self, printed: &[String]) -> Self {
+        self.warnings.retain(|warning| !printed.contains(warning));
+        self
+    }
+
     pub(crate) fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -207,7 +226,21 @@ impl Report {
                     headings,
                     rows,
                     spare,
-                } => match spare.zip(crate::screen::width()) {
+                } => match spare.zip(screen::width()) {
+                    _ if dialect::is_plain() => {
+                        let (spare, width) = (
+                            spare.unwrap_or_default(),
+                            screen::width().unwrap_or(DEFAULT_WIDTH),
+                        );
+                        table::append_plain(
+                            &mut out,
+                            headings,
+                            rows.clone(),
+                            spare,
+                            width,
+                            coloured,
+                        );
+                    }
                     Some((spare, width)) => {
                         let (mut headings, mut rows) = (headings.clone(), rows.clone());
                         table::fit(&mut headings, &mut rows, spare, width);

@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::idle_options::idle_options;
 use crate::parse::parse;
 use crate::reach::Needs;
-use crate::report::{print, warn};
+use crate::report::{Form, Report, print, warn};
 use crate::tls::TlsKeys;
-use crate::{help, plan, question};
+use crate::{dialect, help, plan, question};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
@@ -37,6 +37,7 @@ fn main(arguments: &[String]) -> u8 {
         ["-V" | "--version" | "version"] => {
             show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"))
         }
+        ["help", "options"] => show(&help::common_options()),
         ["help", ..] => help_for(&arguments[1..]),
         _ => {
             let (leading, line) = arguments.split_at(leading_len(&words));
@@ -68,7 +69,10 @@ fn leading_len(words: &[&str]) -> usize {
 /// `leading` has the options that stood before the command.
 fn call(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
-        Some(call) => finish(&call.name, perform(&call, leading)),
+        Some(call) => {
+            let is_stock_style = line.first().is_some_and(|word| call.is_stock_style(word));
+            finish(&call.name, perform(&call, leading, is_stock_style))
+        }
         None => without_command(line),
     }
 }
@@ -102,25 +106,54 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-fn perform(call: &Call<'_>, leading: &[String]) -> Outcome {
+fn perform(call: &Call<'_>, leading: &[String], is_stock_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
-    let mut common = CommonArgs::from_arg_matches(&matches)?;
-    // A broken context must not stop the commands that repair it.
-    if !nouns::context::NOUN.owns(spec) {
-        common.load_context()?;
-    }
-    if question::is_wanted(&common) {
-        confirm(spec, &common, &matches)?;
+    let common = common_args(spec, &matches)?;
+    let form = common.form();
+    // The console's pages must not depend on where it was started.
+    let is_for_person =
+        form == Form::Text && std::io::stdout().is_terminal() && spec.name != "console";
+    dialect::set_plain(is_for_person && !is_stock_style);
+    let mut checked = Report::default();
+    if let Some(danger) = spec.danger.filter(|_| question::is_wanted(&common)) {
+        if !is_stock_style {
+            checked = check(call, &matches)?;
+        }
+        if checked.has_found_nothing() {
+            print(&checked.to_string_in(form, false))?;
+            return Ok(checked);
+        }
+        for warning in checked.warnings().iter().chain(checked.not_done()) {
+            warn(&format!("mqadmin {}: warning: {warning}", call.name));
+        }
+        confirm(call, danger, &common, &matches)?;
     }
     for idle in idle_options(spec.run.mode(), &common, &line) {
         warn(&format!("mqadmin {}: warning: {idle}", call.name));
     }
-    let form = common.form();
-    let report = execute(call, common, &matches)?;
+    let report = execute(call, common, &matches, with_plan)?;
     print(&report.to_string_in(form, false))?;
-    Ok(report)
+    Ok(report.without_warnings(checked.warnings()))
+}
+
+fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
+    let mut common = CommonArgs::from_arg_matches(matches)?;
+    // A broken context must not stop the commands that repair it.
+    if !nouns::context::NOUN.owns(spec) {
+        common.load_context()?;
+    }
+    Ok(common)
+}
+
+/// Makes a command's checks in a dry run, so that nobody confirms what then fails for a mistyped name.
+fn check(call: &Call<'_>, matches: &ArgMatches) -> Outcome {
+    let common = CommonArgs {
+        dry_run: true,
+        ..common_args(call.spec, matches)?
+    };
+    execute(call, common, matches, |_, report| report)
 }
 
 /// Prints warnings and errors, and returns the exit status.
@@ -165,7 +198,12 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
     }
 }
 
-fn execute(call: &Call<'_>, common: CommonArgs, matches: &ArgMatches) -> Outcome {
+fn execute(
+    call: &Call<'_>,
+    common: CommonArgs,
+    matches: &ArgMatches,
+    complete: fn(&Context, Report) -> Report,
+) -> Outcome {
     let name = &call.name;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -177,7 +215,7 @@ fn execute(call: &Call<'_>, common: CommonArgs, matches: &ArgMatches) -> Outcome
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             cx.discover().await;
         }
-        let outcome = outcome_of(call.spec, &cx, matches).await;
+        let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| complete(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
             // A route goes with the last set that has it. If the sets cannot be read, the first failure says enough.
             let _ = cx.expect_all_sets(Needs::AnyMember).await;
@@ -197,29 +235,33 @@ fn execute(call: &Call<'_>, common: CommonArgs, matches: &ArgMatches) -> Outcome
     outcome
 }
 
-/// Runs a command. For a dry run, returns the requests that would have been sent.
 async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
-    let report = spec
+    Ok(spec
         .run
         .run(cx, matches)
         .await?
         .with_warnings(cx.reach.take_warnings())
-        .missing(cx.reach.take_unreached());
-    Ok(if cx.dry_run {
+        .missing(cx.reach.take_unreached()))
+}
+
+/// For a dry run, returns the requests that would have been sent.
+fn with_plan(cx: &Context, report: Report) -> Report {
+    if cx.dry_run {
         plan::instead_of(report, &cx.admin, &cx.planned_resizes.take())
     } else {
         report
-    })
+    }
 }
 
 /// Asks before something is destroyed.
-fn confirm(spec: &CommandSpec, common: &CommonArgs, matches: &ArgMatches) -> Result<(), Failure> {
-    let Some(danger) = spec.danger else {
-        return Ok(());
-    };
-
-    let options: Vec<String> = spec
-        .to_clap()
+fn confirm(
+    call: &Call<'_>,
+    danger: &str,
+    common: &CommonArgs,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let options: Vec<String> = call
+        .parser()
         .get_arguments()
         .filter(|option| is_own(option) && takes_value(option))
         .filter_map(|option| {

@@ -1,6 +1,10 @@
 //! Lays out tables for a terminal.
 
+use std::cmp::Reverse;
+
 use unicode_width::UnicodeWidthStr;
+
+use crate::dialect;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -53,13 +57,14 @@ fn widths(headings: &[&str], rows: &[Row]) -> Vec<usize> {
     headings.iter().enumerate().map(of).collect()
 }
 
-/// Makes a table fit on the screen: removes the columns of `spare` one by one, then shortens the widest ones.
-pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], width: usize) {
-    let fits = |widths: &[usize]| {
-        widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1) <= width
-    };
+fn total_width(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
+}
+
+/// Removes the columns of `spare` one by one until the table fits.
+fn drop_spare(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], width: usize) {
     for name in spare {
-        if fits(&widths(headings, rows)) {
+        if total_width(&widths(headings, rows)) <= width {
             return;
         }
         if let Some(at) = headings.iter().position(|heading| heading == name) {
@@ -69,8 +74,13 @@ pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], wi
             }
         }
     }
+}
+
+/// Makes a table fit on the screen: removes spare columns, then shortens the widest ones.
+pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], width: usize) {
+    drop_spare(headings, rows, spare, width);
     let mut widths = widths(headings, rows);
-    while !fits(&widths) {
+    while total_width(&widths) > width {
         let columns = widths.iter_mut().zip(headings.iter());
         let can_shrink = columns.filter(|(wide, name)| **wide > LEAST.max(name.width()));
         let Some((widest, _)) = can_shrink.max_by_key(|(wide, _)| **wide) else {
@@ -95,26 +105,95 @@ fn cut(cell: &mut String, room: usize) {
 /// Appends a table with headings. Each column is as wide as its widest cell.
 pub(crate) fn append(out: &mut String, headings: &[&str], rows: &[Row], coloured: bool) {
     let widths = widths(headings, rows);
-    let mut line = |cells: &mut dyn Iterator<Item = &str>, colour: Option<Colour>| {
-        let mut text = String::new();
-        for (cell, wide) in cells.zip(&widths) {
-            text.push_str(cell);
-            text.extend(std::iter::repeat_n(
-                ' ',
-                wide - cell.width().min(*wide) + GAP,
-            ));
-        }
-        let text = text.trim_end();
-        match colour.filter(|_| coloured) {
-            Some(colour) => out.push_str(&colour.paint(text)),
-            None => out.push_str(text),
-        }
-        out.push('\n');
-    };
-    line(&mut headings.iter().copied(), Some(Colour::Bold));
+    append_line(out, headings, &widths, coloured.then_some(Colour::Bold));
     for row in rows {
-        line(&mut row.cells.iter().map(String::as_str), row.colour);
+        append_line(out, &row.cells, &widths, row.colour.filter(|_| coloured));
     }
+}
+
+fn append_line(
+    out: &mut String,
+    cells: &[impl AsRef<str>],
+    widths: &[usize],
+    colour: Option<Colour>,
+) {
+    let mut text = String::new();
+    for (cell, wide) in cells.iter().map(AsRef::as_ref).zip(widths) {
+        text.push_str(cell);
+        text.extend(std::iter::repeat_n(
+            ' ',
+            wide.saturating_sub(cell.width()) + GAP,
+        ));
+    }
+    match colour {
+        Some(colour) => out.push_str(&colour.paint(text.trim_end())),
+        None => out.push_str(text.trim_end()),
+    }
+    out.push('\n');
+}
+
+/// Appends a table in plain words and within `width`. A cell that has to be shortened follows in full below its row.
+pub(crate) fn append_plain(
+    out: &mut String,
+    declared: &[&str],
+    mut rows: Vec<Row>,
+    spare: &[&str],
+    width: usize,
+    coloured: bool,
+) {
+    for row in &mut rows {
+        for (cell, heading) in row.cells.iter_mut().zip(declared) {
+            *cell = dialect::cell(heading, cell);
+        }
+    }
+    let mut headings = Vec::from_iter(declared.iter().copied().map(dialect::heading));
+    let spare = spare
+        .iter()
+        .chain(dialect::SPARE)
+        .filter(|name| declared.contains(name));
+    let spare = Vec::from_iter(spare.copied().map(dialect::heading));
+    drop_spare(&mut headings, &mut rows, &spare, width);
+    let widths = narrowed(&headings, &rows, width);
+    append_line(out, &headings, &widths, coloured.then_some(Colour::Bold));
+    for mut row in rows {
+        let mut in_full = String::new();
+        for ((cell, wide), heading) in row.cells.iter_mut().zip(&widths).zip(&headings) {
+            if cell.width() > *wide {
+                append_indented(&mut in_full, &format!("{heading}: {cell}"), width);
+                cut(cell, *wide);
+            }
+        }
+        append_line(out, &row.cells, &widths, row.colour.filter(|_| coloured));
+        out.push_str(&in_full);
+    }
+}
+
+/// Takes the excess from as few columns as possible, because each shortened cell costs a line.
+fn narrowed(headings: &[&str], rows: &[Row], width: usize) -> Vec<usize> {
+    let mut widths = widths(headings, rows);
+    let mut widest_first = Vec::from_iter(0..widths.len());
+    widest_first.sort_by_key(|at| Reverse(widths[*at]));
+    for at in widest_first {
+        let excess = total_width(&widths).saturating_sub(width);
+        widths[at] = widths[at].saturating_sub(excess).max(headings[at].width());
+    }
+    widths
+}
+
+/// Breaks lines only between words, so that a name or an id can be copied.
+fn append_indented(out: &mut String, text: &str, width: usize) {
+    let mut column = 0;
+    for word in text.split(' ') {
+        if column > 0 && column + 1 + word.width() > width {
+            out.push('\n');
+            column = 0;
+        }
+        let blanks = if column == 0 { GAP } else { 1 };
+        out.extend(std::iter::repeat_n(' ', blanks));
+        out.push_str(word);
+        column += blanks + word.width();
+    }
+    out.push('\n');
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use crate::failure::Failure;
+use crate::when;
 
 /// Longest pause between two rounds, s.
 const MAX_SECONDS: f64 = 86_400.0;
@@ -120,9 +121,17 @@ pub(crate) fn boolean(text: &str) -> Result<bool, WrongValue> {
         .map_err(|_| WrongValue::new(text, "true or false"))
 }
 
-/// A pause in seconds, which may have a fraction.
+/// Reads `90s` or `5m`, or a number of seconds, which may have a fraction.
+pub(crate) fn in_seconds(text: &str) -> Option<f64> {
+    let with_unit = || Some(when::duration(text).ok()?.as_secs_f64());
+    text.trim().parse().ok().or_else(with_unit)
+}
+
+/// A pause, as [`in_seconds`] reads it.
 pub(crate) fn seconds(text: &str) -> Result<Duration, WrongValue> {
-    check_range(integer(text)?, &(0.0..=MAX_SECONDS))
+    let seconds = in_seconds(text)
+        .ok_or_else(|| WrongValue::new(text, "a length of time, such as 500ms, 90s or 5m"))?;
+    check_range(seconds, &(0.0..=MAX_SECONDS))
         .map(Duration::from_secs_f64)
         .map_err(|wrong| WrongValue(format!("{wrong} seconds")))
 }

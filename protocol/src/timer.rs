@@ -139,7 +139,7 @@ impl<S: fmt::Display> RecallHandle<S> {
 /// A text is no recall handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no recall handle: use the one in the answer to the send, or from `mqadmin timerList`"
+    "this is no recall handle: use the one in the answer to the send, or from `mqadmin timer list`"
 )]
 pub struct NoHandle;
 

@@ -43,8 +43,10 @@ fn a_running_group_gets_past(fault: Fault) {
 
     let error = lab.fails("skipMessage -g G -t T -b broker-a -i 0 --offset 0", 3);
     assert!(error.contains("is at offset 1 of that queue"), "{error}");
-    assert_eq!(lab.json(&format!("{command} --dry-run"))["dryRun"], true);
-    let done = lab.json(command);
+    let json_of =
+        |line: &str| -> Value { serde_json::from_str(&lab.ok(&format!("{line} --json"))).unwrap() };
+    assert_eq!(json_of(&format!("{command} --dry-run"))["dryRun"], true);
+    let done = json_of(command);
     assert_eq!((&done["id"], &done["online"]), (&json!(id), &json!(true)));
     service.gets("a2", 1);
     let letters = dead_letters(&lab, "G", 1);

@@ -34,6 +34,13 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
         "-f",
         &messages.to_string(),
     ]);
+    book.json(&[
+        "filterTest",
+        "--where",
+        "$.total > 1",
+        "-f",
+        &messages.to_string(),
+    ]);
     let talkative = folder.join("talkative.wat").display().to_string();
     std::fs::write(&talkative, TALKATIVE).unwrap();
     book.json(&[

@@ -33,7 +33,9 @@ const ELSEWHERE: &[&str] = &[
     "console/",
     "dryRun/0: .resizes",
     "consumed/0: .remark",
+    "filterAttach/0: .trial",
     "filterList/0: [].filters[].lastError",
+    "mismatch/",
     "note/",
     "consumerProgress/0: .received",
     "consumerProgress/1: .received",
@@ -49,7 +51,9 @@ const ELSEWHERE: &[&str] = &[
     "message/0: .bodyHex",
     "queryMsgById/4: ",
     "replica/",
+    "send/0: .created",
     "send/0: .duplicates",
+    "send/0: .speed",
 ];
 
 /// How an output is masked before it is compared.

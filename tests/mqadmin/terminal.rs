@@ -13,7 +13,7 @@ use minimq::{Cluster, Data};
 use super::support::{Lab, WAIT, bare, runtime, tool};
 
 /// Runs the tool on a terminal and types an answer. Returns its status and the whole output.
-pub(super) fn on_terminal(
+pub(crate) fn on_terminal(
     name_server: &str,
     line: &str,
     answer: &str,
@@ -175,7 +175,7 @@ fn a_bar_shows_the_progress_of_a_store_check() {
 fn top_runs_until_q_is_typed() {
     let lab = Lab::shared();
     let (status, shown) = on_terminal(lab.name_server(), "top --interval 0.1", "xq", false);
-    assert!(status == 0 && shown.contains("#Broker"), "{shown}");
+    assert!(status == 0 && shown.contains("Broker"), "{shown}");
     // Typed keys are not shown.
     assert!(!shown.contains("xq"), "{shown}");
 }

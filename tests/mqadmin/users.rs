@@ -150,7 +150,7 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
     let send = format!("sendMessage -t Orders -p hello {APP}");
     let refused = lab.line(&send).err;
     assert!(
-        refused.contains("Pub on Topic:Orders") && refused.contains("aclCheck"),
+        refused.contains("Pub on Topic:Orders") && refused.contains("user check"),
         "{refused}"
     );
     ok("createAcl -c DefaultCluster -s User:app -r Topic:Ord* -a Pub -d Allow");

@@ -75,7 +75,7 @@ minimq_common::config! {
         scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond", mutable, range(ByteSize(0)..=ByteSize(1 << 34));
         /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest topics get shorter windows.
         max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
-        /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin setConsumeMode`
+        /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin group mode`
         /// overrides this default.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;
         /// Maximum number of administration requests that run at the same time.

@@ -8,11 +8,13 @@ use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
+use super::overview::{BROKER_COLUMNS, BROKER_SPARE};
 use super::repeat::repeat;
 use super::shape::key_lines;
 use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::order::warn_of_write_permission;
 use crate::operations::shorter_time;
@@ -75,10 +77,10 @@ struct ClusterListArgs {
     /// Totals of yesterday and today instead of rates
     #[arg(short, long = "moreStats")]
     more_stats: bool,
-    /// Repeats at this interval, in seconds
+    /// Repeats at this interval, such as 2s
     #[arg(short, long, value_parser = seconds)]
     interval: Option<Duration>,
-    /// With -i: stops after this many rounds
+    /// With --interval: stops after this many rounds
     #[arg(long, value_parser = rounds)]
     times: Option<u64>,
     /// Only this cluster's brokers
@@ -136,6 +138,25 @@ fn total(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     same(at(to) - at(from))
 }
 
+/// On a terminal, a broker has one lag: that behind its master.
+pub(super) fn members_table(members: &[BrokerState]) -> Report {
+    if !dialect::is_plain() {
+        return Report::default().columns(members, BROKER_COLUMNS);
+    }
+    let mut columns = BROKER_COLUMNS.to_vec();
+    columns.retain(|(_, name, _)| *name != "dispatchBehindBytes");
+    Report::default().screen_columns(members, &columns, BROKER_SPARE)
+}
+
+/// Says that a broker has taken new values for its keys.
+pub(super) fn updated_line(addr: &str) -> String {
+    if dialect::is_plain() {
+        format!("settings changed at {addr}")
+    } else {
+        format!("update broker config success, {addr}")
+    }
+}
+
 async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     let places = cx.places(args.cluster.as_deref()).await?;
     let rows = states_of(cx, places).await;
@@ -148,6 +169,9 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
                 place.broker, place.addr
             ))
         });
+    if dialect::is_plain() && !args.more_stats {
+        return Ok(members_table(&rows).missing(missing));
+    }
     // The text shows either rates or totals. JSON always has both.
     let more = args.more_stats;
     let rates = |heading: &'static str| if more { "" } else { heading };
@@ -313,9 +337,7 @@ pub(super) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
             Err(error) => missing.push(cx.reach.describe(slave, &error.into())),
         }
     }
-    let lines = addrs
-        .iter()
-        .map(|addr| format!("update broker config success, {addr}"));
+    let lines = addrs.iter().map(|addr| updated_line(addr));
     Ok(
         Report::new(json!({ "key": key, "value": value, "brokers": addrs }))
             .lines(lines)

@@ -7,16 +7,18 @@ use clap::{Args, ValueEnum};
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, StartFrom};
 use minimq_common::internal::escape_line;
-use minimq_protocol::perm;
+use minimq_protocol::{name, perm};
 use serde_json::json;
 
-use super::shape::{message_json, message_line};
+use super::newest::newest;
+use super::shape::{Charset, message_json, message_line};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::{Failure, cannot};
 use crate::period::Period;
 use crate::queries::selection::{Content, Selection};
-use crate::report::{Form, Report, print};
+use crate::report::{Form, Report, print, warn};
 use crate::text;
 use crate::values::{integer, refuse_without, seconds, variant};
 
@@ -53,7 +55,10 @@ struct ConsumeArgs {
     /// Maximum number of messages; 0: no limit
     #[arg(short = 'c', long, default_value = "0", value_parser = integer::<u64>)]
     max: u64,
-    /// With -g: stops after this many seconds without a message; 0: never [default: 2]
+    /// Shows the newest N messages that match
+    #[arg(long, conflicts_with = "group", value_parser = integer::<usize>)]
+    last: Option<usize>,
+    /// With -g: stops after this time without a message; 0: never [default: 2s]
     #[arg(long, value_parser = seconds)]
     idle: Option<Duration>,
 }
@@ -121,6 +126,9 @@ impl<'g> Output<'g> {
             Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
             Layout::Body => message.body().to_vec(),
             Layout::Json => escaped(&message_json(message).to_string()),
+            Layout::Text if self.path.is_some() => {
+                escaped(&Charset::Utf8.stock_line(&message.queue().broker_name, message, true))
+            }
             Layout::Text => escaped(&message_line(message, true)),
         };
         bytes.push(b'\n');
@@ -185,8 +193,9 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         .filter(|set| !perm::is_readable(set.perm))
     {
         cx.reach.warn(format!(
-            "the messages at {} are left out, because topic {topic} is not readable there (perm={})",
-            set.broker_name, set.perm
+            "the messages at {} are left out, because topic {topic} is {} there",
+            set.broker_name,
+            dialect::permission(set.perm)
         ));
     }
     if let Some(path) = args
@@ -197,6 +206,16 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         return Ok(Report::done(format!(
             "would write messages of {topic} to {path}"
         )));
+    }
+    if let Some(last) = args.last {
+        let found = newest(cx, topic, &selection, last).await?;
+        for message in found.matches.iter().rev().take(output.most as usize) {
+            output.write(message)?;
+        }
+        return Ok(output
+            .finish()?
+            .with_warnings(selection.take_warning())
+            .missing(found.missing));
     }
     let Some(group) = args.group.as_deref() else {
         for queue in route.readable.iter() {
@@ -212,6 +231,44 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         }
         return Ok(output.finish()?.with_warnings(selection.take_warning()));
     };
+    consume_as(cx, args, group, &selection, output).await
+}
+
+/// Whether a group has had retries or dead letters. Other groups get no offsets in their empty retry topics.
+async fn has_failed_messages(cx: &Context, group: &str) -> bool {
+    for topic in [name::dlq_topic(group), name::retry_topic(group)] {
+        if let Ok(route) = cx.admin.topic_route(&topic).await {
+            let ends = cx
+                .all(&route.readable, |queue| cx.admin.max_offset(queue))
+                .await;
+            if ends.iter().flatten().any(|end| *end > 0) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// All topics of a group share its retry queues. Stops at a retry that was not asked for, which the group would otherwise lose.
+async fn leave_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
+    consumer.pause(std::slice::from_ref(retry.queue()))?;
+    consumer.seek(retry.queue(), retry.queue_offset()).await?;
+    warn(&format!(
+        "mqadmin: warning: the group's retries at {} wait behind a message of topic {} that this command does not select",
+        retry.queue().broker_name,
+        retry.topic()
+    ));
+    Ok(())
+}
+
+async fn consume_as(
+    cx: &Context,
+    args: &ConsumeArgs,
+    group: &str,
+    selection: &Selection,
+    mut output: Output<'_>,
+) -> Outcome {
+    let topic = &args.topic;
     if cx.dry_run {
         return Ok(Report::done(format!(
             "would consume {topic} as group {group}"
@@ -221,21 +278,25 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         Expression::Tags(tags) => Filter::tags(tags),
         Expression::Sql(sql) => Filter::sql(sql),
     };
-    let consumer = cx
+    let mut builder = cx
         .client
         .pull_consumer(group)
         .start_from(StartFrom::Beginning)
         .subscribe(topic, filter)
         .auto_commit(false)
-        .max_polled(1)
-        .start()
-        .await?;
+        .max_polled(1);
+    let retries = name::retry_topic(group);
+    if *topic != retries && *topic != name::dlq_topic(group) && has_failed_messages(cx, group).await
+    {
+        builder = builder.subscribe(&retries, Filter::all());
+    }
+    let consumer = builder.start().await?;
     let idle = match args.idle.unwrap_or(DEFAULT_IDLE) {
         Duration::ZERO => Duration::MAX,
         idle => idle,
     };
     // Also after a failure the consumer must shut down, or its queue locks would block the next run.
-    let copied = copy_until_idle(&consumer, &selection, &mut output, idle).await;
+    let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
     let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
@@ -259,6 +320,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
 
 async fn copy_until_idle(
     consumer: &PullConsumer,
+    topic: &str,
     selection: &Selection,
     output: &mut Output<'_>,
     idle: Duration,
@@ -272,7 +334,11 @@ async fn copy_until_idle(
             consumer.poll(POLL).await?
         };
         for message in polled {
-            if selection.keeps(&message) {
+            let is_selected = selection.keeps(&message);
+            let is_retry = message.queue().topic != topic;
+            if is_retry && !(is_selected && message.topic() == topic) {
+                leave_retry(consumer, &message).await?;
+            } else if is_selected {
                 output.write(&message)?;
             }
             last = Instant::now();

@@ -10,6 +10,7 @@ use super::shape::{body_text, describe, message_json};
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handled, Handling};
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
@@ -165,12 +166,46 @@ pub(super) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
             ("Attempts:", letter.attempts.to_string()),
             ("Error:", letter.error.unwrap_or_else(|| "-".to_owned())),
         ];
-        report = report.lines(facts.map(|(label, value)| format!("{label:<20} {value}")));
-        report = describe(report, message, body_text(message.body()).into_owned()).line("");
+        let body = body_text(message.body()).into_owned();
+        report = if dialect::is_plain() {
+            body_first(report, message, body, &facts)
+        } else {
+            let facts = facts.map(|(label, value)| format!("{label:<20} {value}"));
+            describe(report.lines(facts), message, body)
+        };
+        report = report.line("");
     }
     Ok(report
         .line(summary(letters.len(), total, more))
         .missing(all.missing))
+}
+
+fn body_first(
+    report: Report,
+    message: &Delivery,
+    body: String,
+    facts: &[(&str, String)],
+) -> Report {
+    let origin = [
+        ("Sent at:", text::time_or_na(message.born_ms())),
+        ("Sent by:", message.born_host().to_string()),
+        ("Dead since:", text::time_or_na(message.stored_ms())),
+    ];
+    report
+        .line(body)
+        .lines(
+            facts
+                .iter()
+                .chain(&origin)
+                .map(|(label, value)| format!("  {label:<11} {value}")),
+        )
+        .line("  Properties:")
+        .lines(
+            message
+                .properties()
+                .iter()
+                .map(|(name, value)| format!("    {name}={value}")),
+        )
 }
 
 fn summary(shown: usize, total: i64, has_more: bool) -> String {
@@ -199,7 +234,7 @@ pub(super) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         && cx.admin.consumer_connections(group, None).await.is_err();
     let waiting = is_waiting.then(|| {
         let topic = name::retry_topic(group);
-        format!("The group does not run. They wait in {topic}, which push consumers and receivers read. Pull consumers, such as `mqadmin topic consume`, do not.")
+        format!("The group does not run. They wait in {topic}, which push consumers, receivers and `mqadmin topic consume -g` read. Other pull consumers do not.")
     });
     Ok(
         Report::new(json!({ "group": group, "count": count, "left": left }))

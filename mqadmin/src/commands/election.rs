@@ -62,7 +62,7 @@ struct CleanBrokerMetadataArgs {
     /// The broker's set
     #[arg(long = "brokerName", alias = "bn")]
     broker: String,
-    /// The broker's brokerId, as getSyncStateSet shows it
+    /// The broker's brokerId, as `broker elections` shows it
     #[arg(short, long = "brokerControllerIdsToClean", value_parser = broker_id)]
     broker_id: i64,
     /// Checks that the set is in this cluster
@@ -139,7 +139,7 @@ async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failu
         .map(|member| member.broker_address)
         .ok_or_else(|| {
             Failure::NotFound(format!(
-                "{set} has no brokerId {id}; `mqadmin getSyncStateSet` shows the members"
+                "{set} has no brokerId {id}; `mqadmin broker elections` shows the members"
             ))
         })
 }
@@ -257,7 +257,7 @@ async fn elected(
         return Ok((addr, elected));
     }
     Err(Failure::Refused(format!(
-        "no other broker is master of {name} after {PATIENCE:?}; see mqadmin getSyncStateSet -b {name}, and the log of the name \
+        "no other broker is master of {name} after {PATIENCE:?}; see mqadmin broker elections -b {name}, and the log of the name \
          server {leader}"
     )))
 }
@@ -287,7 +287,7 @@ async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
     let longest = ends.max_by_key(|(end, _)| *end);
     longest.map(|(_, place)| place.addr.clone()).ok_or_else(|| {
         Failure::NotFound(format!(
-            "broker {broker} has no slave that answers (`mqadmin cluster list` shows who is there: slaves have a BID above 0)"
+            "broker {broker} has no slave that answers (`mqadmin cluster list` shows who is there)"
         ))
     })
 }

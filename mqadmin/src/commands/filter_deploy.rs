@@ -16,6 +16,7 @@ use super::wasm::{check_module, read_module};
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Subject, confirm};
 use crate::queries::filter_deploy::{
@@ -177,6 +178,17 @@ pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>
     Ok(parameters)
 }
 
+fn error_policy(policy: &str) -> String {
+    let effect = match policy {
+        _ if !dialect::is_plain() => return format!("on an error: {policy}"),
+        "pass" => "the group gets the message",
+        "drop" => "the message is dropped",
+        "dead-letter" => "the message becomes a dead letter",
+        _ => "the group waits",
+    };
+    format!("If the filter fails, {effect}.")
+}
+
 /// One of [`FilterAttachment::ON_ERROR`].
 fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     let known = FilterAttachment::ON_ERROR;
@@ -318,12 +330,13 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     drop(progress);
     attachment.version = change.version;
     let mut filter = attachment.filter();
-    let mut settings = format!("on an error: {}", attachment.on_error);
+    let mut settings = error_policy(&attachment.on_error);
     if attachment.expression().is_none() {
         let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
         filter = format!("through {filter}");
+        let stop = if dialect::is_plain() { '.' } else { ';' };
         settings = format!(
-            "parameters: {}; {settings}",
+            "parameters: {}{stop} {settings}",
             parameters.as_deref().unwrap_or("none")
         );
     }

@@ -11,7 +11,7 @@ use crate::queries::health::Health;
 use crate::queries::overview::{BrokerState, states_of};
 use crate::report::Report;
 use crate::text;
-use crate::values::within;
+use crate::values::{seconds, within};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,17 +32,13 @@ struct ClusterWaitArgs {
     /// How many there must be, masters and slaves together
     #[arg(long, default_value = "1", value_parser = within::<usize>(0..=10_000))]
     brokers: usize,
-    /// Gives up after this time [default: that of --timeout, else 60]
-    #[arg(long, value_parser = within::<u64>(0..=86_400))]
-    seconds: Option<u64>,
+    /// Gives up after this time [default: that of --timeout, else 60s]
+    #[arg(long, value_parser = seconds)]
+    seconds: Option<Duration>,
 }
 
 async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
-    let wait = args
-        .seconds
-        .map(Duration::from_secs)
-        .or(cx.common.timeout)
-        .unwrap_or(DEFAULT_WAIT);
+    let wait = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
     let (until, seconds) = (Instant::now() + wait, wait.as_secs_f64());
     loop {
         match why_not_ready(cx, args, args.brokers).await {

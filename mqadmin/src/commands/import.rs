@@ -1,10 +1,13 @@
 //! Sends the messages of `send`. Those of one exported queue go to one queue, in their order, with their ids and born times.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use minimq_client::{Error, Message, MessageQueue, Producer, SendReceipt};
 use minimq_protocol::hash::java_string_hash;
 
+use super::send_speed::SendSpeed;
 use crate::context::Context;
 
 /// What a line of `consume --each json` says about the message that it was made of.
@@ -38,6 +41,7 @@ pub(crate) struct Import<'g> {
     pub(crate) queues: Option<Vec<MessageQueue>>,
     /// Queues in which a send has failed. Later messages would overtake that one.
     pub(crate) stopped: BTreeSet<MessageQueue>,
+    pub(super) speed: &'g RefCell<SendSpeed>,
 }
 
 impl Import<'_> {
@@ -68,6 +72,7 @@ impl Import<'_> {
         }
         rows.extend(by_queue.into_iter().map(|(queue, row)| (Some(queue), row)));
         let (producer, stopped, messages) = (self.producer, &self.stopped, &messages);
+        let speed = self.speed;
         let sent = self.cx.all(&rows, |(queue, row)| async move {
             let mut outcomes = Vec::new();
             for &at in row
@@ -83,9 +88,15 @@ impl Import<'_> {
                         ..
                     },
                 ) = &messages[at];
+                let start = Instant::now();
                 let outcome = producer
                     .send_copy(*queue, message.clone(), id.as_deref(), *born_ms)
                     .await;
+                if outcome.is_ok() {
+                    speed
+                        .borrow_mut()
+                        .record(message.body().len(), start.elapsed());
+                }
                 let stops = outcome.is_err() && queue_id.is_some();
                 outcomes.push((at, outcome));
                 if stops {

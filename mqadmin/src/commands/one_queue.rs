@@ -46,7 +46,7 @@ struct GroupInQueue {
 }
 
 #[derive(Args)]
-struct SkipMessageArgs {
+pub(super) struct SkipMessageArgs {
     #[command(flatten)]
     queue: GroupInQueue,
     /// The message's offset. Nothing changes if the group is elsewhere
@@ -58,7 +58,7 @@ struct SkipMessageArgs {
 }
 
 #[derive(Args)]
-struct SetQueueOffsetArgs {
+pub(super) struct SetQueueOffsetArgs {
     #[command(flatten)]
     queue: GroupInQueue,
     /// The group's offset now. Nothing changes if the group is elsewhere
@@ -75,7 +75,7 @@ impl GroupInQueue {
     }
 }
 
-async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
+pub(super) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
     let step = position
         .step_past(cx, args.offset, args.dead_letter)
@@ -90,7 +90,7 @@ async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     Ok(step_report(&position, &step).line(format!("{what}: {message}")))
 }
 
-async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
+pub(super) async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
     let step = position.step_to(args.from, args.to)?;
     position.take(cx, &step).await?;

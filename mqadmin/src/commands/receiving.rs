@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::target::Target;
 use crate::values::{WrongValue, refuse_without, within};
 
@@ -23,20 +24,20 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
     danger: None,
-    run: &Run::of(set_mode),
+    run: &Run::of(async |cx, args: &SetConsumeModeArgs| set_mode_at(cx, args, &args.target).await),
 }];
 
 #[derive(Args)]
-struct SetConsumeModeArgs {
+pub(super) struct SetConsumeModeArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The topic
     #[arg(short, long = "topicName")]
     topic: String,
     /// The consumer group
     #[arg(short, long = "groupName")]
     group: String,
-    /// PULL or POP
+    /// pull, or pop to receive single messages
     #[arg(short, long)]
     mode: Mode,
     /// A member also receives from the queues of so many others; 0: of all
@@ -62,7 +63,11 @@ impl FromStr for Mode {
     }
 }
 
-async fn set_mode(cx: &Context, args: &SetConsumeModeArgs) -> Outcome {
+pub(super) async fn set_mode_at(
+    cx: &Context,
+    args: &SetConsumeModeArgs,
+    target: &Target,
+) -> Outcome {
     let (topic, group, mode) = (&args.topic, &args.group, args.mode);
     let shared = args.pop_share_queue_num;
     refuse_without(
@@ -78,9 +83,9 @@ async fn set_mode(cx: &Context, args: &SetConsumeModeArgs) -> Outcome {
     let Applied {
         brokers: done,
         missing,
-    } = change_setting(cx, &args.target, Needs::Master, Subject::Group(group), send).await?;
+    } = change_setting(cx, target, Needs::Master, Subject::Group(group), send).await?;
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
-        .lines(done.iter().map(|addr| format!("set consume mode to {addr} success.")))
+        .lines(done.iter().map(|addr| dialect::success("set consume mode", addr)))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
         .missing(missing))
 }

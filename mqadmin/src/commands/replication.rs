@@ -7,10 +7,12 @@ use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo, ReplicaIdentity,
 use serde_json::{Map, Value};
 
 use super::repeat::repeat;
+use super::replica_tables::{self, time_left};
 use super::shape::value_of;
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::replication::leader;
@@ -46,10 +48,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 struct HaStatusArgs {
     #[command(flatten)]
     target: Target,
-    /// Repeats at this interval, in seconds
+    /// Repeats at this interval, such as 2s
     #[arg(short, long, value_parser = seconds)]
     interval: Option<Duration>,
-    /// With -i: stops after this many rounds
+    /// With --interval: stops after this many rounds
     #[arg(long, value_parser = rounds)]
     times: Option<u64>,
 }
@@ -65,10 +67,10 @@ struct GetSyncStateSetArgs {
     /// All brokers of this cluster
     #[arg(short, long = "clusterName", conflicts_with = "broker")]
     cluster: Option<String>,
-    /// Repeats at this interval, in seconds
+    /// Repeats at this interval, such as 2s
     #[arg(short, long, value_parser = seconds)]
     interval: Option<Duration>,
-    /// With -i: stops after this many rounds
+    /// With --interval: stops after this many rounds
     #[arg(long, value_parser = rounds)]
     times: Option<u64>,
 }
@@ -92,6 +94,7 @@ async fn in_sync(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
     }
     let report = match sets.is_empty() {
         true => Report::default().line("No broker has reported to the name servers."),
+        false if dialect::is_plain() => replica_tables::elections(sets.values()),
         false => sets.iter().fold(Report::default(), |report, (name, set)| {
             in_sync_set(report, name, set)
         }),
@@ -142,19 +145,12 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
         }
     };
     let answers = cx.all(&brokers, |addr| cx.admin.replication(addr)).await;
-    let (mut json, mut report, mut missing) = (Map::new(), Report::default(), Vec::new());
+    let (mut json, mut states, mut missing) = (Map::new(), Vec::new(), Vec::new());
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(info) => {
                 json.insert(addr.clone(), value_of(&info.to_wire()));
-                report = if info.master {
-                    master(report, addr, &info)
-                } else {
-                    slave(report, addr, &info.ha_client_runtime_info)
-                };
-                if let Some(trouble) = &info.trouble {
-                    report = report.painted(Colour::Red, format!("#Trouble\t{trouble}"));
-                }
+                states.push((addr.as_str(), info));
             }
             Err(error) if is_foreign(&error) => missing.push(format!(
                 "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
@@ -162,16 +158,27 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
             Err(error) => missing.push(cx.reach.describe(addr, &error.into())),
         }
     }
+    let report = if dialect::is_plain() {
+        replica_tables::replicas(&states)
+    } else {
+        stock_report(&states)
+    };
     Ok(report.with_json(Value::Object(json)).missing(missing))
 }
 
-/// What is missing at this speed takes so long.
-fn time_left(missing: i64, per_second: i64) -> String {
-    match (missing, per_second) {
-        (..=0, _) => String::new(),
-        (_, ..=0) => "?".to_owned(),
-        _ => format!("{} s", missing / per_second + 1),
+fn stock_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
+    let mut report = Report::default();
+    for (addr, info) in brokers {
+        report = if info.master {
+            master(report, addr, info)
+        } else {
+            slave(report, addr, &info.ha_client_runtime_info)
+        };
+        if let Some(trouble) = &info.trouble {
+            report = report.painted(Colour::Red, format!("#Trouble\t{trouble}"));
+        }
     }
+    report
 }
 
 fn master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
@@ -239,16 +246,4 @@ fn slave(report: Report, addr: &str, copy: &HaClientRuntimeInfo) -> Report {
 
 fn kilobytes(bytes: i64) -> String {
     format!("{:.2}", bytes as f64 / 1024.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::time_left;
-
-    #[test]
-    fn the_time_left_is_told_while_something_is_missing() {
-        assert_eq!(time_left(0, 0), "");
-        assert_eq!(time_left(10, 0), "?");
-        assert_eq!(time_left(1000, 100), "11 s");
-    }
 }

@@ -1,8 +1,12 @@
 //! `send`: sends messages from arguments, files or a pipe.
 
+use std::cell::RefCell;
+use std::hash::{BuildHasher, RandomState};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use indicatif::ProgressBar;
 use minimq_client::{Error, SendReceipt, SendStatus};
 use minimq_common::shutdown::Shutdown;
 use minimq_protocol::body::TopicExtras;
@@ -10,7 +14,7 @@ use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
 use super::import::Import;
-use super::send_input::{CHUNK, Envelope, Framing, Input, Messages, Source};
+use super::send_input::{CHUNK, Delay, Envelope, Framing, Input, Messages, Source};
 use super::sending::chosen_queue;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
@@ -18,19 +22,22 @@ use crate::failure::Failure;
 use crate::operations::sending::PRODUCER_GROUP;
 use crate::queries::brokers::config;
 use crate::report::{Report, warn};
-use crate::text;
-use crate::values::{FreeText, integer, variant};
+use crate::values::{FreeText, integer, refuse_without, variant, within};
+use crate::{screen, text};
 
 /// Most ids in the report.
 const MAX_IDS: usize = 1000;
 /// The number of delay levels that a broker has by default.
 const USUAL_LEVELS: i32 = 18;
+const DEFAULT_SIZE: usize = 1024;
+/// The default of a broker's `maxMessageSize`.
+const MAX_SIZE: usize = 4 << 20;
 const INTERRUPTED: &str = "a signal came before the end of the input";
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "send",
     about: "Send messages from arguments, files or standard input",
-    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json",
+    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial --count 100000",
     danger: None,
     run: &Run::of(send),
 }];
@@ -57,17 +64,31 @@ struct SendArgs {
     /// The queue, with -b
     #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
+    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or makes one
+    #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
+    count: Option<usize>,
+    /// With --count: the bytes of the body that it makes [default: 1024]
+    #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_SIZE))]
+    size: Option<usize>,
     #[arg(hide = true)]
     words: Vec<FreeText>,
 }
 
 fn source(args: &SendArgs) -> Result<Source, Failure> {
-    let words = Vec::from_iter(
+    refuse_without(
+        args.size.is_some() && args.count.is_none(),
+        "--size",
+        "--count",
+    )?;
+    let mut words = Vec::from_iter(
         args.body
             .iter()
             .chain(&args.words)
             .map(|word| word.to_string()),
     );
+    if words.is_empty() && args.count.is_some() {
+        words.push(random_text(args.size.unwrap_or(DEFAULT_SIZE)));
+    }
     if words.is_empty() {
         return Ok(Source::File {
             path: args.file.as_deref().unwrap_or("-").to_owned(),
@@ -82,7 +103,33 @@ fn source(args: &SendArgs) -> Result<Source, Failure> {
     if args.each.is_some() {
         return Err(Failure::Usage("--each has no effect on messages that are given as words: to read a file, put --file before its name".to_owned()));
     }
-    Ok(Source::Words(words))
+    Ok(Source::Words {
+        count: args.count.unwrap_or(words.len()),
+        bodies: words,
+    })
+}
+
+/// Producers compress large bodies, so a repeated letter would flatter the benchmark.
+fn random_text(len: usize) -> String {
+    let random = RandomState::new();
+    String::from_iter((0..len).map(|at| char::from(b'!' + (random.hash_one(at) % 94) as u8)))
+}
+
+/// Shows nothing for a few words, or while the user types the messages.
+fn progress_bar(source: &Source) -> ProgressBar {
+    let is_wanted = match source {
+        Source::Words { bodies, count } => *count > bodies.len(),
+        Source::File { path, .. } => path != "-" || !std::io::stdin().is_terminal(),
+    };
+    if !is_wanted || !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let Some(count) = source.count() else {
+        return screen::bar("{human_pos} messages sent");
+    };
+    let bar = screen::bar("{bar:40} {human_pos} of {human_len} messages sent, {eta} left");
+    bar.set_length(count as u64);
+    bar
 }
 
 fn check_wait(envelope: &Envelope) -> Result<(), Failure> {
@@ -220,7 +267,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     };
     check_wait(envelope)?;
     check_priority(args)?;
-    if let Some(level) = envelope.delay {
+    if let Some(Delay::Level(level)) = envelope.delay {
         check_level(cx, level).await?;
     }
     if envelope.dedup_id.is_some() {
@@ -234,6 +281,11 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         return count(input.read(), topic).await;
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
+    let is_new = matches!(
+        cx.admin.topic_route(topic).await,
+        Err(Error::TopicNotFound { .. })
+    );
+    let (bar, speed) = (progress_bar(&input.source), RefCell::default());
     let begin = Instant::now();
     let import = Import {
         cx,
@@ -241,10 +293,29 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         only,
         queues: None,
         stopped: Default::default(),
+        speed: &speed,
     };
-    let summary = send_all(input, import).await;
+    let summary = send_all(input, import, &bar).await;
+    let elapsed = begin.elapsed();
+    bar.finish_and_clear();
     producer.shutdown().await;
-    summary?.report(topic, begin.elapsed())
+    let summary = summary?;
+    let has_created = is_new && summary.sent > 0;
+    let mut report = summary.report(topic, elapsed)?;
+    if args.count.is_some() {
+        report = speed.into_inner().add_to(report, elapsed);
+    }
+    if has_created {
+        let notice = format!(
+            "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` removes it"
+        );
+        // Some scripts take any text on standard error for a failure.
+        let notice = std::io::stderr().is_terminal().then_some(notice);
+        report = report
+            .with_field("created", true.into())
+            .with_warnings(notice);
+    }
+    Ok(report)
 }
 
 async fn count(mut messages: Messages, topic: &str) -> Outcome {
@@ -263,7 +334,11 @@ async fn count(mut messages: Messages, topic: &str) -> Outcome {
 }
 
 /// Sends whatever has been read without waiting for more. What was read before a signal or a wrong line is still sent.
-async fn send_all(input: Input, mut import: Import<'_>) -> Result<SendSummary, Failure> {
+async fn send_all(
+    input: Input,
+    mut import: Import<'_>,
+    bar: &ProgressBar,
+) -> Result<SendSummary, Failure> {
     let shutdown = Shutdown::new();
     shutdown
         .on_signals()
@@ -293,12 +368,13 @@ async fn send_all(input: Input, mut import: Import<'_>) -> Result<SendSummary, F
         for outcome in import.send(chunk).await? {
             summary.record(outcome);
         }
+        bar.set_position(summary.sent);
         // The report of a pipe may be hours away.
         if let Some(error) = &summary.last_error
             && !had_failed
             && !messages.is_closed()
         {
-            warn(&format!("mqadmin send: a message was not sent: {error}"));
+            bar.suspend(|| warn(&format!("mqadmin send: a message was not sent: {error}")));
         }
     }
 }
@@ -363,9 +439,9 @@ impl SendSummary {
         if !self.recall_handles.is_empty() {
             json["recallHandles"] = json!(self.recall_handles);
             lines.push(if sent == 1 {
-                format!("It waits for its time: `mqadmin timerList -t {topic}` shows it.")
+                format!("It waits for its time: `mqadmin timer list {topic}` shows it.")
             } else {
-                format!("They wait for their time: `mqadmin timerList -t {topic}` shows them.")
+                format!("They wait for their time: `mqadmin timer list {topic}` shows them.")
             });
         }
         let unconfirmed = (self.unconfirmed > 0).then(|| {

@@ -1,6 +1,7 @@
 //! Reads the messages of `send` on a thread of its own, so that a pipe which stays open holds none of them up.
 
 use std::iter;
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
@@ -13,7 +14,7 @@ use super::import::Original;
 use super::message_files::{Described, Lines, read_whole};
 use crate::failure::Failure;
 use crate::operations::sending::labelled;
-use crate::values::{OrEmpty, within};
+use crate::values::{OrEmpty, WrongValue, check_range, within};
 use crate::when::{self, Moment};
 
 /// Most messages that are read ahead, and that are sent at the same time.
@@ -35,12 +36,43 @@ pub(super) enum Framing {
 }
 
 pub(super) enum Source {
-    Words(Vec<String>),
+    /// The bodies take turns until `count` messages are sent.
+    Words { bodies: Vec<String>, count: usize },
     File {
         path: String,
         /// `None`: lines, unless that would cut a JSON value apart.
         framing: Option<Framing>,
     },
+}
+
+impl Source {
+    /// The number of messages, unless reading them would use them up, as in a pipe.
+    pub(super) fn count(&self) -> Option<usize> {
+        match self {
+            Self::Words { count, .. } => Some(*count),
+            Self::File {
+                framing: Some(Framing::File),
+                ..
+            } => Some(1),
+            Self::File { path, .. } if path == "-" || !Path::new(path).is_file() => None,
+            Self::File { path, .. } => Some(lines_of(path).ok()?.map_while(Result::ok).count()),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Delay {
+    Level(i32),
+    Time(Duration),
+}
+
+fn delay(text: &str) -> Result<Delay, WrongValue> {
+    match text.trim().parse() {
+        Ok(level) => check_range(level, &(1..=i32::MAX)).map(Delay::Level),
+        Err(_) => when::duration(text)
+            .map(Delay::Time)
+            .map_err(|_| WrongValue::new(text, "a time such as 10m, or a delay level")),
+    }
 }
 
 /// What every message gets.
@@ -55,9 +87,9 @@ pub(super) struct Envelope {
     /// A property of every message, name=value; may be repeated, or list several with ,
     #[arg(long = "property")]
     pub(super) properties: Vec<String>,
-    /// Delay level of every message; brokers have 1 to 18 unless messageDelayLevel says otherwise
-    #[arg(long, value_parser = within(1..=i32::MAX))]
-    pub(super) delay: Option<i32>,
+    /// As --after; a number without a unit is one of the broker's delay levels, usually 1 to 18
+    #[arg(long, value_parser = delay)]
+    pub(super) delay: Option<Delay>,
     /// Delivers every message after this time: 90s, 2h, 300d
     #[arg(long, value_parser = when::duration)]
     pub(super) after: Option<Duration>,
@@ -92,8 +124,8 @@ impl Input {
             message = message.priority(priority);
         }
         match (envelope.delay, envelope.after, &envelope.at) {
-            (Some(level), ..) => message.delay_level(level),
-            (_, Some(time), _) => message.deliver_after(time),
+            (Some(Delay::Level(level)), ..) => message.delay_level(level),
+            (Some(Delay::Time(time)), ..) | (_, Some(time), _) => message.deliver_after(time),
             (.., Some(at)) => message.deliver_at(UNIX_EPOCH + Duration::from_millis(at.ms as u64)),
             (None, None, None) => message,
         }
@@ -131,9 +163,15 @@ impl Input {
         let topic = &self.topic;
         let plain = move |body: Vec<u8>| Ok((Message::new(topic, body), Original::default()));
         Ok(match &self.source {
-            Source::Words(words) => {
-                Box::new(words.iter().cloned().map(String::into_bytes).map(plain))
-            }
+            Source::Words { bodies, count } => Box::new(
+                bodies
+                    .iter()
+                    .cycle()
+                    .take(*count)
+                    .cloned()
+                    .map(String::into_bytes)
+                    .map(plain),
+            ),
             Source::File {
                 path,
                 framing: Some(Framing::File),

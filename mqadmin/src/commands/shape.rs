@@ -8,6 +8,7 @@ use minimq_client::Delivery;
 use minimq_protocol::MessageView;
 use serde_json::{Value, json};
 
+use crate::dialect;
 pub(super) use crate::queries::shape::{body_text, to_hex};
 use crate::report::Report;
 use crate::text;
@@ -135,6 +136,29 @@ impl Charset {
 
     /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
     pub(super) fn line_at(self, broker: &str, message: &Delivery, body: bool) -> String {
+        if body && dialect::is_plain() {
+            self.plain_line(broker, message)
+        } else {
+            self.stock_line(broker, message, body)
+        }
+    }
+
+    fn plain_line(self, broker: &str, message: &Delivery) -> String {
+        let mut facts = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
+        facts.extend(message.keys().map(|key| format!("key {key}")));
+        facts.extend([
+            text::time_or_na(message.stored_ms()),
+            format!(
+                "{broker}/{}@{}",
+                message.record().queue_id(),
+                message.queue_offset()
+            ),
+            message.id(),
+        ]);
+        format!("{}  [{}]", self.decode(message.body()), facts.join(", "))
+    }
+
+    pub(super) fn stock_line(self, broker: &str, message: &Delivery, body: bool) -> String {
         let shown = if body {
             self.decode(message.body())
         } else {

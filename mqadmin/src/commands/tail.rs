@@ -9,10 +9,12 @@ use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
+use super::newest::newest;
 use super::shape::{message_json, message_line};
 use super::wasm::{LocalFilter, read_module};
 use crate::command::{CommandSpec, Mode, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::period::Period;
 use crate::queries::selection::{Content, Selection};
@@ -43,7 +45,7 @@ struct TailArgs {
     /// A filter module, run here
     #[arg(long)]
     wasm: Option<String>,
-    /// Begins with the last N messages of each queue
+    /// Begins with the newest N messages that match; in a pipe, with the last N of each queue
     #[arg(long, default_value = "0", value_parser = within::<i64>(0..=i64::from(i32::MAX)))]
     last: i64,
     /// Stops after this many messages
@@ -120,9 +122,20 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let ends = cx
         .all(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
+    let (mut batch, mut back) = (Vec::new(), args.last);
+    if dialect::is_plain() && args.last > 0 {
+        let found = newest(cx, topic, &selection, args.last as usize).await?;
+        for missing in &found.missing {
+            warn(&format!("mqadmin tail: {missing}"));
+        }
+        (batch, back) = (found.matches, 0);
+        batch.reverse();
+    }
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
-        let from = (end? - args.last).max(0);
+        let from = (end? - back).max(0);
+        // The pull brings what has arrived during the search.
+        batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
         pulls.push(pull(cx, queue.clone(), from, expression));
     }
     let mut shown = 0;
@@ -130,24 +143,11 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     if most == Some(0) {
         return Ok(Report::shown());
     }
-    while let Some((queue, next, mut messages, failed)) = pulls.next().await {
-        match failed {
-            Some(error) if is_final(&error) => return Err(error.into()),
-            Some(error) => {
-                let text = error.to_string();
-                if failing.insert(queue.clone(), text.clone()).is_none() {
-                    warn(&format!("mqadmin tail: {queue}: {text}"));
-                }
-            }
-            None => {
-                failing.remove(&queue);
-            }
-        }
-        messages.retain(|message| selection.keeps(message));
+    loop {
         if let Some(warning) = selection.take_warning() {
             warn(&format!("mqadmin tail: {warning}"));
         }
-        for message in messages {
+        for message in batch {
             if let Some(filter) = &mut filter {
                 match filter.keeps(message.record()) {
                     Ok(true) => {}
@@ -171,7 +171,23 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                 return Ok(Report::shown());
             }
         }
+        let Some((queue, next, messages, failed)) = pulls.next().await else {
+            return Ok(Report::shown());
+        };
+        match failed {
+            Some(error) if is_final(&error) => return Err(error.into()),
+            Some(error) => {
+                let text = error.to_string();
+                if failing.insert(queue.clone(), text.clone()).is_none() {
+                    warn(&format!("mqadmin tail: {queue}: {text}"));
+                }
+            }
+            None => {
+                failing.remove(&queue);
+            }
+        }
+        batch = messages;
+        batch.retain(|message| selection.keeps(message));
         pulls.push(pull(cx, queue, next, expression));
     }
-    Ok(Report::shown())
 }

@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 #[derive(Args)]
-struct TimerListArgs {
+pub(super) struct TimerListArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
@@ -49,7 +49,7 @@ struct TimerListArgs {
 }
 
 #[derive(Args)]
-struct TimerRecallArgs {
+pub(super) struct TimerRecallArgs {
     /// The topic, with -k
     #[arg(short, long)]
     topic: Option<String>,
@@ -78,7 +78,7 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
     ("", "recallHandle", |one| same(one.recall_handle.as_deref())),
 ];
 
-async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
+pub(super) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     let max = args.max;
     cx.expect_sets_of(&args.topic).await?;
     let (mut messages, missing) = waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
@@ -91,7 +91,7 @@ async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
         .missing(missing))
 }
 
-async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
+pub(super) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let mut asked = None;
     let (handles, mut missing) = match (
         args.handle.as_deref(),
@@ -128,7 +128,7 @@ async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
         }
         _ => {
             return Err(Failure::Usage(
-                "give either --handle, or -t and -k".to_owned(),
+                "give either --handle, or a topic and --key".to_owned(),
             ));
         }
     };

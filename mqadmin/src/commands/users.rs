@@ -9,9 +9,11 @@ use serde_json::json;
 use super::access::read_secret;
 use super::internals::parts;
 use super::user_copies::{Direction, copy_users};
+use crate::cause::is_denied;
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Applied, Subject};
 use crate::operations::catalog::change_setting;
@@ -161,9 +163,7 @@ pub(super) async fn change_everywhere(
         change,
     )
     .await?;
-    let lines = addrs
-        .iter()
-        .map(|addr| format!("{what} to {addr} success."));
+    let lines = addrs.iter().map(|addr| dialect::success(what, addr));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
         .missing(missing)
@@ -194,8 +194,13 @@ pub(super) async fn check_exists(
     let brokers = target.keepers(cx, Needs::AnyMember).await?;
     for addr in &brokers {
         // An account may have the right to delete without the right to look.
-        if exists(addr).await.unwrap_or(true) {
-            return Ok(());
+        match exists(addr).await {
+            Ok(false) => {}
+            // No later request of a dry run would meet this refusal.
+            Err(error @ Error::Refused { .. }) if cx.dry_run && !is_denied(&error) => {
+                return Err(error.into());
+            }
+            Ok(true) | Err(_) => return Ok(()),
         }
     }
     Err(Failure::NotFound(format!(

@@ -194,5 +194,5 @@ fn wrong_advice_is_noticed() {
         outdated("see clusterDiagnose, or `mqadmin send T`").len(),
         2
     );
-    assert!(outdated("send it with `mqadmin topic produce`, and see haStatus").is_empty());
+    assert!(outdated("send it with `mqadmin topic produce`, and see heldPulls").is_empty());
 }

@@ -77,7 +77,7 @@ fn synopsis(name: &str, options: &[&Arg]) -> String {
 }
 
 fn entry(name: &str, spec: &CommandSpec) -> String {
-    let parser = spec.to_clap();
+    let parser = spec.to_clap_as(name);
     let own = parser
         .get_arguments()
         .filter(|arg| is_own(arg) && !arg.is_hide_set());
@@ -127,7 +127,7 @@ fn page() -> String {
             aliases.push(spec.name);
         }
     }
-    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it.\n\n| family | commands |\n|---|---|\n");
+    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n| family | commands |\n|---|---|\n");
     let same_verb =
         |spec: &CommandSpec| verb_for(spec.name).filter(|_| aliases.contains(&spec.name));
     for (family, specs) in families() {

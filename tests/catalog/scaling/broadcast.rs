@@ -47,6 +47,7 @@ async fn a_running_member_finds_the_new_queues_first_and_finishes_the_old_ones()
     let mut tool = resize(AT_ONCE);
     tool.says("lag: 1 of screens");
     release.send_replace(true);
+    tool.says("its stopped members miss");
     assert!(tool.wait().success());
     cluster.has_queues("News", "b:1/1");
 }

@@ -67,10 +67,10 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
     let warning = cluster.run("topic resize Jobs --queues 4 --dry-run").err;
     assert!(warning.contains("4 priorities instead of 8"), "{warning}");
     assert!(
-        cluster
+        !cluster
             .run("topic resize Jobs --queues 9")
             .err
-            .contains("broadcasting group that is stopped")
+            .contains("broadcasting")
     );
     cluster.ok("topic create Locked");
     assert!(!pauses("Logs") && !pauses("Locked"));

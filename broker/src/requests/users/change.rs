@@ -236,7 +236,7 @@ impl ClientChange<'_> {
             Some(Ok(())) => Ok(answer.with_body(of_master.body)),
             _ => Err(Refusal::unavailable(
                 RefusalKind::Unconfirmed,
-                "The master has made the change, but it has not reached this slave: see mqadmin haStatus",
+                "The master has made the change, but it has not reached this slave: see mqadmin broker replicas",
             )),
         }
     }

@@ -7,12 +7,11 @@ use super::broker_keys::{self, Listing};
 use super::settings::Setting;
 use super::{Noun, Verb, description, positional};
 use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::brokers::members_table;
 use crate::commands::election::{ElectMasterArgs, elect};
-use crate::commands::overview::BROKER_COLUMNS;
 use crate::commands::scaling;
 use crate::context::Context;
 use crate::queries::overview::{BrokerState, broker_states};
-use crate::report::Report;
 use crate::target::Target;
 
 pub(super) const NOUN: Noun = Noun {
@@ -43,6 +42,8 @@ pub(super) const NOUN: Noun = Noun {
             danger: Some("changes which broker takes the messages"),
             run: &Run::of(async |cx, args: &ElectArgs| elect(cx, &args.flat).await),
         }),
+        Verb::Alias("replicas", "haStatus"),
+        Verb::Alias("elections", "getSyncStateSet"),
         Verb::Own(scaling::DRAIN),
         Verb::Own(scaling::RESUME),
         Verb::Own(scaling::RETIRE),
@@ -103,9 +104,7 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     let (settings, origins) = broker_keys::describe(cx, &args.target(), listing).await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
-    let table = Report::default()
-        .columns(&members, BROKER_COLUMNS)
-        .lines(members.iter().filter_map(BrokerState::notice));
+    let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
     let mut parts = vec![("members", table)];
     if let Some(master) = members.iter().find(|member| member.place.id == 0) {
         parts.extend(scaling::describe_set(cx, &master.place).await);

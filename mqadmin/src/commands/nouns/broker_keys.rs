@@ -10,6 +10,7 @@ use super::differences::compared;
 use super::settings::Setting;
 use crate::columns::same;
 use crate::command::Outcome;
+use crate::commands::brokers::updated_line;
 use crate::commands::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -157,11 +158,7 @@ async fn alter_catalog(
         Ok(Report::new(
             json!({ "key": key, "value": value.cloned().unwrap_or_default(), "brokers": brokers }),
         )
-        .lines(
-            brokers
-                .iter()
-                .map(|addr| format!("update broker config success, {addr}")),
-        )
+        .lines(brokers.iter().map(|addr| updated_line(addr)))
         .missing(missing))
     });
     Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::command::Outcome;
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::settings::{Settings, value_text};
 
@@ -37,9 +38,9 @@ pub(super) async fn compared(
     for key in keys {
         let (from, to) = (values(&before, key), values(&after, key));
         lines.push(if from == to {
-            format!("  {key}: {} (unchanged)", listed(&to))
+            format!("  {key}: {} (unchanged)", listed(key, &to))
         } else {
-            format!("  {key}: {} -> {}", listed(&from), listed(&to))
+            format!("  {key}: {} -> {}", listed(key, &from), listed(key, &to))
         });
         changes.push(json!({ "key": key, "from": from, "to": to }));
     }
@@ -52,9 +53,9 @@ fn values(brokers: &[Settings], key: &str) -> BTreeSet<Option<String>> {
     brokers.iter().map(value).collect()
 }
 
-fn listed(values: &BTreeSet<Option<String>>) -> String {
+fn listed(key: &str, values: &BTreeSet<Option<String>>) -> String {
     let texts = values
         .iter()
-        .map(|value| value.as_deref().unwrap_or("(not set)"));
+        .map(|value| dialect::setting(key, value.as_deref().unwrap_or("(not set)")));
     Vec::from_iter(texts).join(" or ")
 }

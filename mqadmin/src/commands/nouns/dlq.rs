@@ -1,8 +1,6 @@
 //! `mqadmin dlq`.
 
-use clap::Args;
-
-use super::{Noun, Verb, positional};
+use super::{Noun, OfGroup, Verb};
 use crate::command::{CommandSpec, Run};
 use crate::commands::dead_letters::{DeadLetterListArgs, HandleArgs, handle, list, show};
 use crate::operations::dead_letters::Handling;
@@ -47,10 +45,3 @@ pub(super) const NOUN: Noun = Noun {
         }),
     ],
 };
-
-#[derive(Args)]
-#[command(mut_arg("group", positional))]
-struct OfGroup<A: Args> {
-    #[command(flatten)]
-    flat: A,
-}

@@ -9,14 +9,16 @@ mod differences;
 mod dlq;
 mod filter;
 mod group;
+mod group_queues;
 mod quota;
 mod rights;
 mod search;
 mod settings;
+mod timer;
 mod topic;
 mod user;
 
-use clap::Arg;
+use clap::{Arg, Args};
 use serde_json::Value;
 
 use crate::command::CommandSpec;
@@ -27,6 +29,7 @@ pub(crate) const NOUNS: &[Noun] = &[
     topic::NOUN,
     group::NOUN,
     dlq::NOUN,
+    timer::NOUN,
     filter::NOUN,
     user::NOUN,
     quota::NOUN,
@@ -81,9 +84,15 @@ fn positional(option: Arg) -> Arg {
     option.short(None).long(None)
 }
 
+#[derive(Args)]
+#[command(mut_arg("group", positional))]
+struct OfGroup<A: Args> {
+    #[command(flatten)]
+    flat: A,
+}
+
 fn optional_cluster(option: Arg) -> Arg {
     option
-        .alias("cluster")
         .help("The cluster; needed only if there are several")
 }
 

@@ -3,21 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::settings::{Settings, of_topic, value_text};
 use crate::report::{Colour, Report};
 use crate::target::Target;
-use crate::values::WrongValue;
-use crate::when::whole_hours;
+use crate::values::{WrongValue, choice};
+use crate::when::{duration, whole_hours};
 
-const RESERVE_TIME: &str = "reserve.time";
+pub(super) const RESERVE_TIME: &str = "reserve.time";
+
+/// How the keys end whose values are lengths of time, and their units.
+const TIME_UNITS: &[(&str, Duration)] = &[
+    ("Millis", Duration::from_millis(1)),
+    ("Mills", Duration::from_millis(1)),
+    ("Ms", Duration::from_millis(1)),
+    ("dedup.window", Duration::from_secs(1)),
+    ("consumeTimeoutMinute", Duration::from_secs(60)),
+    ("fileReservedTime", Duration::from_secs(3600)),
+    ("deadLetterReserveTime", Duration::from_secs(3600)),
+];
 
 #[derive(Clone)]
 pub(super) struct Setting {
@@ -34,8 +47,23 @@ impl FromStr for Setting {
         if key.is_empty() || value.is_empty() {
             return Err(WrongValue::new(text, "KEY=VALUE"));
         }
+        let value = as_number(&key, &value).unwrap_or(value);
         Ok(Self { key, value })
     }
+}
+
+/// The number that brokers take for a permission's word, or for a time with a unit.
+fn as_number(key: &str, value: &str) -> Option<String> {
+    if key == "perm" {
+        return Some(choice(value, dialect::PERMISSIONS).ok()?.to_string());
+    }
+    let (_, unit) = TIME_UNITS
+        .iter()
+        .find(|(ending, _)| key.ends_with(ending))?;
+    let (length, unit) = (duration(value).ok()?.as_nanos(), unit.as_nanos());
+    length
+        .is_multiple_of(unit)
+        .then(|| (length / unit).to_string())
 }
 
 /// The new value of each key. `None` removes an attribute.
@@ -255,6 +283,9 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
                 same(row.key).colour_row_if(row.differs, Colour::Yellow)
             }),
             ("#Value", "value", |row| match row.value.as_deref() {
+                Some(value) if dialect::is_plain() => {
+                    shown(value, dialect::setting(row.key, value))
+                }
                 Some(hours) if row.key == RESERVE_TIME && !["-1", "0"].contains(&hours) => {
                     shown(hours, format!("{hours}h"))
                 }

@@ -37,7 +37,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Own(CommandSpec {
             name: "user alter",
             about: "Change the password, type or status of a user",
-            example: "user alter billing -s disable",
+            example: "user alter billing --status disable",
             danger: None,
             run: &Run::of(async |cx, args: &Named<UpdateUserArgs>| {
                 alter(cx, args.flat.clone()).await
@@ -54,6 +54,7 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Own(rights::GRANT),
         Verb::Own(rights::REVOKE),
+        Verb::Alias("check", "aclCheck"),
     ],
 };
 

@@ -359,14 +359,12 @@ impl Session<'_> {
             .until(async || self.unconsumed(&growing).await)
             .await?
             .broadcast_topics;
-        if !growing.is_empty() {
-            // Only the members keep their offsets, so no broker knows of a stopped one.
-            self.cx.reach.warn("a member of a broadcasting group that is stopped now misses what the new queues get until it starts".to_owned());
-        }
         growing.retain(|one| topics.contains(&one.topic));
         if growing.is_empty() {
             return Ok(());
         }
+        // Only the members keep their offsets, so no broker knows of a stopped one.
+        self.cx.reach.warn("a broadcasting group reads the topic: its stopped members miss what the new queues get until they start".to_owned());
         self.change(&|edits| {
             for one in &growing {
                 let mut entry = one.entry(self)?;

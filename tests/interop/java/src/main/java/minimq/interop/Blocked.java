@@ -45,7 +45,7 @@ final class Blocked {
         }
         consumer.start();
         try {
-            Pattern remedy = Pattern.compile("`mqadmin (skipMessage -g " + group + " .* -i 0 --offset 1 --dead-letter)`");
+            Pattern remedy = Pattern.compile("`mqadmin (group skip " + group + " .* --queue 0 --offset 1 --dead-letter)`");
             String[] command = {null};
             await("the diagnosis", 60, () -> {
                 Matcher found = remedy.matcher(c.mqadmin("clusterDiagnose --stuck 1"));

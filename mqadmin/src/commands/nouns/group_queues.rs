@@ -1,0 +1,33 @@
+//! The verbs of `mqadmin group` that concern one topic or one queue.
+
+use super::OfGroup;
+use crate::command::{CommandSpec, Run};
+use crate::commands::one_queue::{SetQueueOffsetArgs, SkipMessageArgs, set, skip};
+use crate::commands::receiving::{SetConsumeModeArgs, set_mode_at};
+
+pub(super) const SKIP: CommandSpec = CommandSpec {
+    name: "group skip",
+    about: "Move a group past the one message that blocks a queue",
+    example: "group skip billing -t Orders -b broker-a --queue 0 --offset 17 --dead-letter",
+    danger: Some("moves the group past a message that it has not consumed"),
+    run: &Run::of(async |cx, args: &OfGroup<SkipMessageArgs>| skip(cx, &args.flat).await),
+};
+
+pub(super) const MOVE: CommandSpec = CommandSpec {
+    name: "group move",
+    about: "Move a group to an offset in one queue",
+    example: "group move billing -t Orders -b broker-a --queue 0 --from 17 --to 20",
+    danger: Some("moves the group: messages are consumed again or skipped"),
+    run: &Run::of(async |cx, args: &OfGroup<SetQueueOffsetArgs>| set(cx, &args.flat).await),
+};
+
+pub(super) const MODE: CommandSpec = CommandSpec {
+    name: "group mode",
+    about: "Let a group's stock Java consumers pull, or receive single messages",
+    example: "group mode billing -t Orders --mode pop",
+    danger: None,
+    run: &Run::of(async |cx, args: &OfGroup<SetConsumeModeArgs>| {
+        let target = args.flat.target.or_only_cluster(cx).await?;
+        set_mode_at(cx, &args.flat, &target).await
+    }),
+};

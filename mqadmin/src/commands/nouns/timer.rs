@@ -1,0 +1,35 @@
+//! `mqadmin timer`.
+
+use clap::Args;
+
+use super::{Noun, Verb, positional};
+use crate::command::{CommandSpec, Run};
+use crate::commands::timers::{TimerListArgs, TimerRecallArgs, list, recall};
+
+pub(super) const NOUN: Noun = Noun {
+    name: "timer",
+    synonyms: &["timers"],
+    verbs: &[
+        Verb::Own(CommandSpec {
+            name: "timer list",
+            about: "List the timed messages that wait for a topic, the next one first",
+            example: "timer list Orders --key order-17",
+            danger: None,
+            run: &Run::of(async |cx, args: &OfTopic<TimerListArgs>| list(cx, &args.flat).await),
+        }),
+        Verb::Own(CommandSpec {
+            name: "timer recall",
+            about: "Take back timed messages, so that they are never delivered",
+            example: "timer recall Orders --key order-17",
+            danger: Some("keeps the messages from ever being delivered"),
+            run: &Run::of(async |cx, args: &OfTopic<TimerRecallArgs>| recall(cx, &args.flat).await),
+        }),
+    ],
+};
+
+#[derive(Args)]
+#[command(mut_arg("topic", positional))]
+struct OfTopic<A: Args> {
+    #[command(flatten)]
+    flat: A,
+}

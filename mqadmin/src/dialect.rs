@@ -1,0 +1,129 @@
+//! The plain words that people get on a terminal. Commands declare their tables as scripts get them, mostly in the terms of
+//! RocketMQ's tool, and this module translates them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Global, like the standard output that it describes.
+static IS_PLAIN: AtomicBool = AtomicBool::new(false);
+
+/// A plain heading, and the headings that it replaces. Others only lose their `#`.
+const HEADINGS: &[(&str, &[&str])] = &[
+    (
+        "Lag",
+        &[
+            "#Diff",
+            "#Diff Total",
+            "#Behind",
+            "#Accumulation",
+            "#Not Copied",
+        ],
+    ),
+    ("Cluster", &["#Cluster Name", "#ClusterName"]),
+    ("Broker", &["#Broker Name", "#BrokerName", "#brokerName"]),
+    ("Address", &["#Addr"]),
+    ("Queue", &["#QID", "#queueId"]),
+    (
+        "Group",
+        &["#Consumer Group", "#ConsumerGroup", "#ProducerGroup"],
+    ),
+    (
+        "Offset",
+        &["#Consumer Offset", "#consumerOffset", "#offset"],
+    ),
+    ("End", &["#Broker Offset", "#brokerOffset"]),
+    ("Offset At Time", &["#timestampOffset"]),
+    ("New Offset", &["#rollbackOffset"]),
+    ("Last Consumed", &["#LastTime"]),
+    ("In/s", &["#InTPS"]),
+    ("Out/s", &["#OutTPS", "#TPS"]),
+    ("In Yesterday", &["#InTotalYest"]),
+    ("Out Yesterday", &["#OutTotalYest"]),
+    ("In Today", &["#InTotalToday"]),
+    ("Out Today", &["#OutTotalToday"]),
+    ("Catalog", &["#Standing"]),
+    ("Filter", &["#Class"]),
+    ("User", &["#UserName"]),
+    ("Type", &["#UserType", "#PolicyType"]),
+    ("Status", &["#UserStatus"]),
+    ("Client", &["#ClientHost", "#SourceIp"]),
+    ("Time", &["#SendTime", "#ConsumerTime"]),
+    ("Duration", &["#CostTimes"]),
+    ("Broker's ID", &["#OffsetID"]),
+];
+
+/// Columns that any table does without if it is too wide, the least useful one first.
+pub(crate) const SPARE: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
+
+/// The values of a topic's `perm`.
+pub(crate) const PERMISSIONS: &[(&str, i32)] =
+    &[("read-write", 6), ("read-only", 4), ("write-only", 2)];
+
+pub(crate) fn set_plain(is_plain: bool) {
+    IS_PLAIN.store(is_plain, Ordering::Relaxed);
+}
+
+/// Whether a person reads the output, and has not asked for a flat command such as `topicList`.
+pub(crate) fn is_plain() -> bool {
+    IS_PLAIN.load(Ordering::Relaxed)
+}
+
+pub(crate) fn heading(declared: &str) -> &str {
+    let found = HEADINGS
+        .iter()
+        .find(|(_, replaced)| replaced.contains(&declared));
+    found.map_or(declared.trim_start_matches('#'), |(plain, _)| plain)
+}
+
+/// Words for the codes in a column. No column with users' text is translated.
+pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
+    match (declared_heading, text) {
+        ("#Standing", "member") => "follows it",
+        ("#Standing", "noCatalog") => "has none",
+        ("#Standing", "catchingUp") => "catching up",
+        ("#Standing", "outside") => "must join",
+        ("#UserStatus", "enable") => "enabled",
+        ("#UserStatus", "disable") => "disabled",
+        ("#Language" | "#Model", _) => return text.to_lowercase(),
+        ("#Version", _) => return Vec::from_iter(text.split(' ').map(version)).join(" "),
+        _ => text,
+    }
+    .to_owned()
+}
+
+pub(crate) fn version(word: &str) -> String {
+    match (word.split_once("/minimq-"), word.strip_prefix('V')) {
+        (Some((_, release)), _) => format!("mini-MQ {release}"),
+        (None, Some(number)) => format!("protocol {}", number.replace('_', ".")),
+        (None, None) => word.to_lowercase(),
+    }
+}
+
+pub(crate) fn permission(bits: i32) -> &'static str {
+    let found = PERMISSIONS
+        .iter()
+        .find(|(_, needed)| bits & needed == *needed);
+    found.map_or("closed", |(word, _)| word)
+}
+
+/// The value of a setting, as the reader of the output gets it.
+pub(crate) fn setting(key: &str, value: &str) -> String {
+    match (key, value.parse::<i32>()) {
+        _ if !is_plain() => value.to_owned(),
+        ("perm", Ok(bits)) => permission(bits).to_owned(),
+        ("reserve.time" | "fileReservedTime", Ok(hours @ 1..)) if hours % 24 == 0 => {
+            format!("{}d", hours / 24)
+        }
+        ("reserve.time" | "fileReservedTime", Ok(hours @ 1..)) => format!("{hours}h"),
+        ("dedup.window", Ok(seconds)) => format!("{seconds}s"),
+        _ => value.to_owned(),
+    }
+}
+
+/// Says that a broker has made a change, such as "create user".
+pub(crate) fn success(change: &str, addr: &str) -> String {
+    if is_plain() {
+        format!("{change}: done at {addr}")
+    } else {
+        format!("{change} to {addr} success.")
+    }
+}

@@ -1,0 +1,38 @@
+//! Errors in plain words. Servers and the client keep the texts and codes of RocketMQ, which programs look for.
+
+use minimq_client::Error;
+use minimq_common::acl::internal::USER_REMARK;
+use minimq_protocol::name::ClientNameError;
+
+use crate::cause::{AccessProblem, without_exception};
+
+const ALPHABET: &str = "Use letters, digits, - and _.";
+
+pub(crate) fn plain(error: &Error) -> String {
+    match error {
+        Error::SendFailed { source, .. } => plain(source),
+        Error::TopicNotFound { topic, .. } => format!("There is no topic {topic}."),
+        Error::GroupNotFound { group } => {
+            format!("There is no group {group}, or no member of it has ever connected.")
+        }
+        Error::Name(ClientNameError::TopicIllegalCharacters { topic }) => {
+            format!("\"{topic}\" cannot name a topic. {ALPHABET}")
+        }
+        Error::Name(ClientNameError::GroupIllegalCharacters { group }) => {
+            format!("\"{group}\" cannot name a group. {ALPHABET}")
+        }
+        Error::Refused { addr, remark, .. } if !remark.is_empty() => refusal(addr, remark),
+        other => other.to_string(),
+    }
+}
+
+fn refusal(addr: &str, remark: &str) -> String {
+    let reason = without_exception(remark).trim_start_matches(USER_REMARK);
+    match AccessProblem::of(reason) {
+        Some(AccessProblem::UsersOff) => "Users are off. `minimq node --key` has them; for separate roles, see docs/operate/secure.md.".to_owned(),
+        Some(AccessProblem::Anonymous) => "This cluster needs a user and a password.".to_owned(),
+        Some(AccessProblem::UnknownUser(user)) => format!("There is no user {user}."),
+        Some(AccessProblem::WrongPassword(user)) => format!("Wrong password for {user}."),
+        None => format!("{addr} refuses: {reason}"),
+    }
+}
