@@ -63,7 +63,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Fewer slaves copy the master {{ $labels.node_id }} than in the last three days; mqadmin haStatus shows which are there"
+          summary: "Fewer slaves copy the master {{ $labels.node_id }} than in the last three days; mqadmin broker replicas shows which are there"
 
       - alert: MinimqSlaveFarBehind
         expr: minimq_replication_missing_bytes{slave!=""} > 268435456
