@@ -28,7 +28,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     topics.sort();
     let (order, orders) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept = ["q", "all", "sort"];
-    let (figures, missing) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
+    let (mut figures, missing) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
+    // Name servers also list the topics that the account may not see.
+    figures.retain(|row| row.total.is_some() || !missing.is_empty());
     let (shown, pages) = part(&figures, fields, "/topics", &kept);
     let table = Table::of(shown)
         .text("Topic", |one| topic_link(one.topic))
@@ -54,7 +56,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let body = html! {
         @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.sentence()) } }
         (name_search("/topics", fields, "Topic name", with_all))
-        div.actions { span { (count(topics.len() as i64, "topic")) } (orders) a.button href="/create-topic" { "Create a topic" } }
+        div.actions { span { (count(figures.len() as i64, "topic")) } (orders) a.button href="/create-topic" { "Create a topic" } }
         @if shown.is_empty() { (empty("No topic found.")) } @else { (table) }
         (pages)
         p.note { (SIZE_NOTE) }
