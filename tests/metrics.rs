@@ -386,10 +386,7 @@ async fn an_elected_set_comes_up_if_each_server_starts_when_the_one_before_is_re
             set[2].0.stop().await;
             set[1].0.stop().await;
             // A master that has worked does not wait for a start: it has lost its slaves.
-            assert_eq!(
-                readiness(&set[0].1, 503, "sends are refused").await,
-                0.0
-            );
+            assert_eq!(readiness(&set[0].1, 503, "sends are refused").await, 0.0);
             set[0].0.stop().await;
         }
     }

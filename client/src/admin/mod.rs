@@ -31,7 +31,7 @@ pub(crate) mod store_hosts;
 mod timers;
 mod topics;
 mod traces;
-mod usage;
+pub(crate) mod usage;
 mod users;
 mod verdicts;
 

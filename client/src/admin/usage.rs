@@ -8,18 +8,16 @@ use minimq_protocol::internal::usage::{UsageQuery, UsageReport};
 use super::Admin;
 use crate::error::Result;
 
-impl Admin {
-    /// The lag of groups at a broker (31140).
-    #[doc(hidden)]
-    pub async fn group_lags(&self, addr: &str, query: &LagQuery) -> Result<LagReport> {
-        let request = Command::request(request::GET_GROUP_LAGS).with_body(query.to_wire());
-        self.fetch(addr, request, LagReport::from_json).await
-    }
+/// The lag of groups at a broker (31140).
+pub async fn group_lags(admin: &Admin, addr: &str, query: &LagQuery) -> Result<LagReport> {
+    let request = Command::request(request::GET_GROUP_LAGS).with_body(query.to_wire());
+    admin.fetch_long(addr, request, LagReport::from_json).await
+}
 
-    /// The sizes of topics at a broker (31141).
-    #[doc(hidden)]
-    pub async fn topic_usage(&self, addr: &str, query: &UsageQuery) -> Result<UsageReport> {
-        let request = Command::request(request::GET_TOPIC_USAGE).with_body(query.to_wire());
-        self.fetch(addr, request, UsageReport::from_json).await
-    }
+/// The sizes of topics at a broker (31141).
+pub async fn topic_usage(admin: &Admin, addr: &str, query: &UsageQuery) -> Result<UsageReport> {
+    let request = Command::request(request::GET_TOPIC_USAGE).with_body(query.to_wire());
+    admin
+        .fetch_long(addr, request, UsageReport::from_json)
+        .await
 }

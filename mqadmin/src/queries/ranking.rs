@@ -94,7 +94,7 @@ impl Total {
     pub(crate) async fn at(cx: &Context, addr: &str, topic: &str) -> Result<Self, Error> {
         let mut query = UsageQuery::default();
         query.topic = Some(topic.to_owned());
-        let usage = match cx.admin.topic_usage(addr, &query).await {
+        let usage = match minimq_client::internal::topic_usage(&cx.admin, addr, &query).await {
             Err(error) if may_be_unknown(&error) => None,
             answer => answer?.topics.remove(topic),
         };
@@ -185,7 +185,9 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     let mut sets = cx.places(None).await?;
     sets.dedup_by(|next, first| next.broker == first.broker);
     let answers = cx
-        .all(&sets, |set| cx.admin.topic_usage(&set.addr, &query))
+        .all(&sets, |set| {
+            minimq_client::internal::topic_usage(&cx.admin, &set.addr, &query)
+        })
         .await;
     let (mut totals, mut missing) = Totals::default();
     let mut failed = Vec::new();

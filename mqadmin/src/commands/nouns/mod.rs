@@ -92,8 +92,7 @@ struct OfGroup<A: Args> {
 }
 
 fn optional_cluster(option: Arg) -> Arg {
-    option
-        .help("The cluster; needed only if there are several")
+    option.help("The cluster; needed only if there are several")
 }
 
 /// What `describe` prints. A person wants the state first, while scripts get the settings first.
