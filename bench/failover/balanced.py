@@ -79,6 +79,8 @@ class BalancedNodes(Nodes, ElectedSet):
     def running_clients(self) -> Iterator[None]:
         """At the end, each stock client must have consumed all its acknowledged messages."""
         machines, (user, password) = self.machines, self.account
+        # New clients use the same bodies again, and stock consumers do not note a body twice.
+        wait_until("the purge", lambda: self.admin(f"topic purge {TOPIC} --yes"))
         while_file = machines.folder / "running"
         while_file.touch()
         env = ["env", f"STEADY_USER={user}", f"STEADY_PASSWORD={password}", f"STEADY_CA={self.trusted_by_clients}"]
