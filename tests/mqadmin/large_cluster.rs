@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt};
 use minimq_client::{Client, Filter, Message, MessageQueue, Producer};
-use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
+use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::support::{Lab, WAIT};
@@ -31,37 +34,54 @@ fn queue(number: usize) -> MessageQueue {
     MessageQueue::new(topic(number), "broker-a", 0)
 }
 
-/// Gives each topic one message and one group.
-async fn populate(client: &Client, producer: &Producer, broker: &str) {
+/// Gives each topic one message and one group. A producer would go on refreshing the routes of all topics, so this makes its own requests.
+async fn populate(client: &Client, broker: &str) {
     let admin = &client.admin().timeout(WAIT.0);
-    for number in 0..GROUPS {
-        admin
-            .create_group(broker, &SubscriptionGroupConfig::new(group(number)))
-            .await
-            .unwrap();
-    }
-    let create = |number| async move {
-        admin
-            .create_topic(broker, &TopicConfig::new(topic(number)))
-            .await
-            .unwrap();
+    let remoting = &minimq_remoting::Client::new(Default::default()).unwrap();
+    let call = &|command: Command| async move {
+        let answer = remoting.call(broker, command, WAIT.0).await.unwrap();
+        assert_eq!(answer.code, response::SUCCESS, "{answer:?}");
     };
-    stream::iter(0..TOPICS)
-        .for_each_concurrent(64, create)
-        .await;
-    WAIT.until_async("the routes", async || {
-        admin.topic_route(&topic(TOPICS - 1)).await.is_ok()
-    })
+    let groups = Vec::from_iter((0..GROUPS).map(|number| json!({ "groupName": group(number) })));
+    let list = json!({ "groupConfigList": groups }).to_string();
+    call(
+        Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST)
+            .with_body(list.into_bytes()),
+    )
     .await;
-    for number in 0..TOPICS {
+    let topics = Vec::from_iter((0..TOPICS).map(|number| {
+        json!({ "topicName": topic(number), "readQueueNums": 8, "writeQueueNums": 8, "perm": 6 })
+    }));
+    for batch in topics.chunks(1_000) {
+        let list = json!({ "topicConfigList": batch }).to_string();
+        call(Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST).with_body(list.into_bytes()))
+            .await;
+    }
+    let fill = |number: usize| async move {
+        let (name, key) = (topic(number), format!("KEYS\u{1}order-{number}"));
+        let header = SendMessageRequest {
+            producer_group: "P",
+            topic: &name,
+            default_topic: "TBW102",
+            properties: Some(&key),
+            ..SendMessageRequest::default()
+        };
         let body = vec![b'x'; if number == LARGEST { 3 << 20 } else { 100 }];
-        let message = Message::new(topic(number), body).key(format!("order-{number}"));
-        producer.send_to(&queue(number), message).await.unwrap();
+        call(
+            Command::request_with(request::SEND_MESSAGE_V2, &SendMessageRequestV2(header))
+                .with_body(body),
+        )
+        .await;
         admin
             .set_consumer_offset(broker, &group(number), &queue(number), 0)
             .await
             .unwrap();
-    }
+    };
+    stream::iter(0..TOPICS).for_each_concurrent(64, fill).await;
+    WAIT.until_async("the routes", async || {
+        admin.topic_route(&topic(TOPICS - 1)).await.is_ok()
+    })
+    .await;
 }
 
 /// Prints how long `ask` takes, and how long the sends take that go on meanwhile.
@@ -102,28 +122,17 @@ async fn send_until(producer: Producer, is_done: Arc<AtomicBool>) -> Vec<Duratio
 fn four_answers_with_more_than_a_thousand_topics_and_groups() {
     let (lab, runtime) = (Lab::start(&[], 1), Runtime::new().unwrap());
     let (producer, _members) = runtime.block_on(async {
-        let connect = async || Client::connect(lab.name_server()).await.unwrap();
-        let producer = async |client: &Client| {
-            client
-                .producer("P")
-                .compress_from(usize::MAX)
-                .timeout(WAIT.0)
-                .build()
-                .await
-                .unwrap()
-        };
-        // This client would go on refreshing the routes of all topics.
-        let loader = connect().await;
-        populate(&loader, &producer(&loader).await, lab.broker(0)).await;
-        loader.shutdown().await;
-        let (client, mut members) = (connect().await, Vec::new());
+        let client = Client::connect(lab.name_server()).await.unwrap();
+        populate(&client, lab.broker(0)).await;
+        let mut members = Vec::new();
         for number in 0..RUNNING_GROUPS {
             let member = client
                 .push_consumer(group(number))
                 .subscribe(topic(number), Filter::all());
             members.push(member.run(|_| async {}).await.unwrap());
         }
-        (producer(&client).await, members)
+        let producer = client.producer("P").timeout(WAIT.0).build().await;
+        (producer.unwrap(), members)
     });
     lab.stored(&topic(TOPICS - 1), 1);
     measure(&runtime, &producer, "no question", || {
