@@ -195,8 +195,8 @@ async fn every_kind_of_consumer_reports_a_stuck_message_until_it_is_done() {
     let mut silent = consumers.clone();
     WAIT.attempt_async(async || {
         silent.retain(|(case, status)| {
-            !stall_reason(status())
-                .is_some_and(|reason| reason.contains(REASON) == case.fails_with_reason())
+            stall_reason(status())
+                .is_none_or(|reason| reason.contains(REASON) != case.fails_with_reason())
         });
         tokio::time::pause();
         tokio::time::advance(Duration::from_millis(1500)).await;

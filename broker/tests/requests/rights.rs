@@ -191,7 +191,7 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
         let only_lists = asks
             .iter()
             .all(|ask| matches!(ask, Ask::Entries(_) | Ask::OtherAccounts(_)));
-        if only_lists || code == GET_DEPLOYED_FILTERS {
+        if only_lists || matches!(code, GET_DEPLOYED_FILTERS | LOCATE_MESSAGES) {
             let answer = stranger.call(request.clone()).await;
             for word in ["T", BOBS, "G", "PG", "client", "f", "statsMinute"] {
                 assert!(!has_word(&answer, word), "{code} shows {word}");
