@@ -256,6 +256,10 @@ fn times_take_units() {
         typed(&lab, "timer list Units").1.contains(LONG)
     });
     assert_has(
+        &typed(&lab, "topic produce Units x --delay 10").1,
+        "is a delay level",
+    );
+    assert_has(
         &lab.fails("topic produce Units x --delay soon", 1),
         "such as 10m",
     );

@@ -101,6 +101,12 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
         assert_eq!(stopped.out, "");
         stopped.err.contains("not JSON") && stopped.err.contains("again with --on-error")
     });
+    let (_, described) =
+        super::terminal::on_terminal(lab.name_server(), "group describe fail", "", true);
+    assert!(
+        described.contains("a queue waits at such a message"),
+        "{described}"
+    );
     lab.ok("filter detach -g fail -t T");
     assert!(gets(&lab, "fail", 2).contains(&3));
     assert!(

@@ -482,7 +482,7 @@ const ATTACHMENTS: &[Column<Attachment>] = &[
     ("", "log", |one| same(notes_json(&one.sums.log))),
 ];
 
-/// The table, and a line for each module that is not compiled yet, and for each kind of mismatch.
+/// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.
 pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
     let compiling = rows.iter().filter(|row| row.sums.compiling).map(|row| {
         let attachment = &row.sums.attachment;
@@ -491,9 +491,19 @@ pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
             attachment.filter(), attachment.group, attachment.topic
         )
     });
+    let blocking = rows.iter().filter(|row| {
+        dialect::is_plain() && row.sums.failed > 0 && row.sums.attachment.on_error == "fail"
+    });
+    let blocking = blocking.map(|row| {
+        format!(
+            "The filter for {} has failed on a message, and a queue waits at such a message. `mqadmin cluster health` says whether one still does.",
+            row.sums.attachment.topic
+        )
+    });
     Report::default()
         .columns(rows, ATTACHMENTS)
         .lines(compiling)
+        .lines(blocking)
         .lines(rows.iter().flat_map(Attachment::mismatch_lines))
 }
 

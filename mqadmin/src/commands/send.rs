@@ -18,6 +18,7 @@ use super::send_input::{CHUNK, Delay, Envelope, Framing, Input, Messages, Source
 use super::sending::chosen_queue;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::sending::PRODUCER_GROUP;
 use crate::queries::brokers::config;
@@ -70,7 +71,7 @@ struct SendArgs {
     /// With --count: the bytes of the body that it makes [default: 1024]
     #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_SIZE))]
     size: Option<usize>,
-    #[arg(hide = true)]
+    #[arg(hide = true, value_name = "BODY")]
     words: Vec<FreeText>,
 }
 
@@ -304,6 +305,13 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     let mut report = summary.report(topic, elapsed)?;
     if args.count.is_some() {
         report = speed.into_inner().add_to(report, elapsed);
+    }
+    if let Some(Delay::Level(level @ 1..)) = envelope.delay
+        && dialect::is_plain()
+    {
+        report = report.line(format!(
+            "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as in --delay {level}s."
+        ));
     }
     if has_created {
         let notice = format!(

@@ -273,7 +273,7 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
             "filter failing",
             format!("{}@{} at {} is {}", filter.topic, filter.consumer_group, server.addr, filter.state),
             filter.last_error.clone().unwrap_or_default(),
-            "`mqadmin filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them with `filter attach --on-error` or `group skip`, and `filterAttachments -g` shows its last failures",
+            "`mqadmin filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them if you repeat its `filter attach` with --on-error, or with `group skip`, and `filterAttachments -g` shows its last failures",
         )
     })
 }

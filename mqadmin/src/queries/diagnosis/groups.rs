@@ -81,7 +81,7 @@ fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding
         reason += &format!(", and the oldest message has waited {}", total.time_text());
     }
     if total.has_deployed_filter {
-        reason += "; the group's filter has not seen these messages yet, and may drop them";
+        reason += "; the group's filter may yet drop some of these messages";
     }
     (total.waiting > 0).then(|| {
         finding(

@@ -67,7 +67,7 @@ impl Forecast {
         let outlook = match self.lasts() {
             Some(_) => format!("{}; then {consequence}", self.lasts_text()),
             None => format!(
-                "indefinitely, because messages expire after {}",
+                "indefinitely, because the log keeps {}. An archive on this disk comes on top",
                 text::hours(self.retention_hours as i64)
             ),
         };
