@@ -325,8 +325,8 @@ fn mismatches_are_shown_before_and_after_the_attachment() {
 #[test]
 fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
     let bodies = [
-        vec![NUMBER_TOTAL.to_owned(); 900],
-        vec![TEXT_TOTAL.to_owned(); 700],
+        vec![NUMBER_TOTAL.to_owned(); 1300],
+        vec![TEXT_TOTAL.to_owned(); 1200],
         vec![r#"{"total":1}"#.to_owned()],
     ];
     let lab = lab_with(&bodies.concat());
@@ -337,9 +337,9 @@ fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
             &trial["kept"],
             &trial["mismatches"][0]["messages"]
         ],
-        [1000, 1, 700]
+        [1000, 1, 999]
     );
-    assert_eq!(gets(&lab, "G", 1), [1600]);
+    assert_eq!(gets(&lab, "G", 1), [2500]);
     let health = lab.line("cluster health");
     assert!(
         health.out.contains("does not fit most messages"),
