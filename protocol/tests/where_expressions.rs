@@ -175,6 +175,8 @@ fn the_spelling_of_another_language_is_refused_with_the_right_one() {
         ("$.a || $.b", "OR at byte 4"),
         ("$.a = \"DE\"", "single quotes around a text at byte 6"),
         ("order.total > 1", "begins with $. at byte 5"),
+        ("tags[*] = 'gift'", "begins with $. at byte 4"),
+        ("$.a IN [1, 2]", "a list in parentheses"),
     ] {
         let error = WhereExpression::parse(text).unwrap_err().to_string();
         assert!(error.contains(remedy), "{text}: {error}");

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::logic::try_chain;
 use super::number;
 use super::parser::{Constant, Expression, Place};
 use super::value::Value;
@@ -56,8 +57,12 @@ pub(super) fn evaluate<'p>(
             place,
             negated,
         } => Some(search(within, wanted, *place, lookup)?.is_some_and(|found| found != *negated)),
-        Expression::And(operands) => chain(operands, false, lookup)?,
-        Expression::Or(operands) => chain(operands, true, lookup)?,
+        Expression::And(operands) => {
+            try_chain(operands.iter().map(|part| evaluate(part, lookup)), false)?
+        }
+        Expression::Or(operands) => {
+            try_chain(operands.iter().map(|part| evaluate(part, lookup)), true)?
+        }
     })
 }
 
@@ -76,23 +81,6 @@ fn search<'p>(
         return Ok(None);
     };
     Ok(Some(place.finds(wanted, text)))
-}
-
-/// AND (`decisive` false) and OR (`decisive` true): the first decisive operand ends the chain.
-fn chain<'p>(
-    operands: &[Expression],
-    decisive: bool,
-    lookup: &impl Fn(&str) -> Option<&'p str>,
-) -> Outcome<Option<bool>> {
-    let mut result = Some(!decisive);
-    for operand in operands {
-        match evaluate(operand, lookup)? {
-            Some(value) if value == decisive => return Ok(Some(decisive)),
-            Some(_) => {}
-            None => result = None,
-        }
-    }
-    Ok(result)
 }
 
 fn value<'v, 'p: 'v>(

@@ -5,6 +5,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use super::body::{Child, Document, Field, MAX_STEPS, UnreadableBody, children};
 use super::decimal::Decimal;
 use super::find::{Found, Names};
+use super::logic::chain;
 use super::mismatch::{Expected, Mismatch, Subject, Type};
 use super::parser::{Constant, Expression, Function, Order};
 use super::paths::{PathId, Paths, ROOT, Step};
@@ -34,19 +35,6 @@ pub(super) struct Evaluation<'e, 'm> {
     pub(super) error: OnceCell<UnreadableBody>,
     pub(super) steps: Cell<usize>,
     pub(super) tally: RefCell<&'e mut MismatchTally>,
-}
-
-/// AND (`decisive` false) and OR (`decisive` true): the first decisive operand ends the chain.
-fn chain(operands: impl IntoIterator<Item = Truth>, decisive: bool) -> Truth {
-    let mut result = Some(!decisive);
-    for operand in operands {
-        match operand {
-            Some(value) if value == decisive => return operand,
-            Some(_) => {}
-            None => result = None,
-        }
-    }
-    result
 }
 
 /// Conditions.

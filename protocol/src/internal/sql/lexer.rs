@@ -60,7 +60,7 @@ const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
 /// What people write who think of another language, and what a where expression needs instead.
-const FOREIGN_SPELLINGS: [(&str, &str); 7] = [
+const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
     ("==", "="),
     ("!=", "<>"),
     ("!", "NOT"),
@@ -68,6 +68,7 @@ const FOREIGN_SPELLINGS: [(&str, &str); 7] = [
     ("||", "OR"),
     ("\"", "single quotes around a text"),
     (".", "a path that begins with $."),
+    ("[", "a list in parentheses, or a path that begins with $."),
 ];
 
 pub(super) struct Lexer<'t> {

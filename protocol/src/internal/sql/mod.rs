@@ -16,6 +16,7 @@ mod evaluate_where;
 mod find;
 mod lexer;
 mod like;
+mod logic;
 mod mismatch;
 mod number;
 mod parser;
