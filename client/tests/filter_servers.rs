@@ -242,3 +242,25 @@ async fn a_member_without_queues_learns_that_the_filter_server_refuses_its_user(
     let ready = async { builder.run(|_| async {}).await?.ready().await };
     assert_eq!(ready.await.unwrap_err().kind(), ErrorKind::Unauthenticated);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_filter_servers_needs_no_topic_list_and_stops_at_a_refused_route() {
+    const CLUSTER: &str =
+        r#"{"brokerAddrTable":{"a":{"brokerName":"a","brokerAddrs":{}}},"clusterAddrTable":{}}"#;
+    let fake = Fake::start("a").await;
+    let admin = fake.client().await.admin();
+    fake.script(request::GET_BROKER_CLUSTER_INFO, |_| {
+        Reply::With(Box::new(|answer| answer.with_body(CLUSTER.as_bytes())))
+    });
+    assert_eq!(admin.filter_servers().await.unwrap().len(), 1);
+
+    fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| {
+        Reply::Refusal(response::SYSTEM_ERROR, "no majority")
+    });
+    let error = admin.filter_servers().await.unwrap_err();
+    assert!(error.to_string().contains("no majority"), "{error}");
+    assert!(
+        fake.requests(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER)
+            .is_empty()
+    );
+}

@@ -17,20 +17,26 @@ impl Admin {
         let mut unseen: BTreeSet<&String> = info.broker_addr_table.keys().collect();
         let mut found = BTreeMap::new();
         // Every broker has a topic with its own name. The other topics are needed only for brokers without one.
-        let own: Vec<String> = info.broker_addr_table.keys().cloned().collect();
-        for topics in [own, self.topics().await?] {
-            for topic in topics {
-                if unseen.is_empty() {
-                    return Ok(found);
+        let mut topics = Vec::from_iter(info.broker_addr_table.keys().cloned()).into_iter();
+        let mut has_listed_topics = false;
+        while !unseen.is_empty() {
+            let Some(topic) = topics.next() else {
+                if has_listed_topics {
+                    break;
                 }
-                let Ok(route) = self.topic_route(&topic).await else {
-                    continue;
-                };
-                for broker in &route.data.broker_datas {
-                    unseen.remove(&broker.broker_name);
-                }
-                found.extend(route.data.filter_server_table);
+                topics = self.topics().await?.into_iter();
+                has_listed_topics = true;
+                continue;
+            };
+            let route = match self.topic_route(&topic).await {
+                Err(Error::TopicNotFound { .. }) => continue,
+                // Any other error would repeat for every topic.
+                route => route?,
+            };
+            for broker in &route.data.broker_datas {
+                unseen.remove(&broker.broker_name);
             }
+            found.extend(route.data.filter_server_table);
         }
         Ok(found)
     }
