@@ -66,9 +66,12 @@ fn answered_on_terminal(
         if count == 0 {
             break;
         }
+        // Searching all output after each read would take quadratic time. The overlap finds a prompt that two reads have split.
+        let search_from = shown.len().saturating_sub(16);
         shown.extend_from_slice(&buffer[..count]);
+        let recent = &shown[search_from..];
         // The answer is typed after the question, so that its echo does not mix with other output.
-        let says = |text: &[u8]| shown.windows(text.len()).any(|part| part == text);
+        let says = |text: &[u8]| recent.windows(text.len()).any(|part| part == text);
         let asked = says(b"[y/N]") || says(b"q: end");
         if let Some(answer) = answer.take_if(|_| asked) {
             answer(&mut terminal, &child);
