@@ -38,6 +38,8 @@ pub(crate) struct Context {
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
+    /// A list of clusters that was fetched just before the command. Only its first lookup uses the list, so that later ones see changes.
+    pub(crate) prefetched_clusters: Rc<RefCell<Option<ClusterInfo>>>,
 }
 
 /// A broker and its place in a cluster.
@@ -69,9 +71,15 @@ impl Context {
 
     /// Lets the client learn whether it was given a gateway, and which brokers are meant, before a command dials an address such as that
     /// of `-b`. A failure is left to the command, which may need no name server.
-    pub(crate) async fn discover(&self) {
-        if given_name_servers(&self.common).is_some() {
-            let _ = self.admin.cluster_info().await;
+    pub(crate) async fn discover(&self) -> Option<ClusterInfo> {
+        given_name_servers(&self.common)?;
+        self.admin.cluster_info().await.ok()
+    }
+
+    async fn cluster_info(&self) -> Result<ClusterInfo, Error> {
+        match self.prefetched_clusters.take() {
+            Some(info) => Ok(info),
+            None => self.admin.cluster_info().await,
         }
     }
 
@@ -106,6 +114,7 @@ impl Context {
             dry_run: common.dry_run,
             planned_resizes: Rc::default(),
             reach: Rc::default(),
+            prefetched_clusters: Rc::default(),
             common,
         }
     }
@@ -213,6 +222,8 @@ impl Context {
     }
 
     pub(crate) async fn topology(&self) -> Result<Topology, Error> {
+        // A later lookup must not return an older list than this one.
+        self.prefetched_clusters.take();
         Topology::read(&self.admin).await
     }
 
@@ -225,7 +236,7 @@ impl Context {
 
     /// All brokers of one cluster or of all, sorted. Returns an error if the cluster is unknown.
     pub(crate) async fn places(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
-        let info = self.admin.cluster_info().await?;
+        let info = self.cluster_info().await?;
         places(&info, cluster)
     }
 
@@ -300,7 +311,7 @@ impl Context {
         if broker.contains(':') {
             return Ok(broker.to_owned());
         }
-        let info = self.admin.cluster_info().await?;
+        let info = self.cluster_info().await?;
         let found = info
             .broker_addr_table
             .get(broker)

@@ -213,7 +213,11 @@ fn execute(
         let tls = TlsKeys::of(&common)?;
         let cx = Context::connect(common, &tls).await?;
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
-            cx.discover().await;
+            let clusters = cx.discover().await;
+            // The list would go stale while a command waits for a confirmation, or runs without end.
+            if call.spec.danger.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
+                cx.prefetched_clusters.replace(clusters);
+            }
         }
         let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| complete(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {

@@ -1,11 +1,14 @@
 //! What fills the disk: the bytes of topics, how long the free space lasts, and when a purge frees space.
 
+use minimq_client::Client;
 use minimq_common::clock::Clock;
 use minimq_common::temporary::TemporaryFolder;
-use serde_json::Value;
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use serde_json::{Value, json};
 
 use super::backup::{plain, start};
-use super::support::{Lab, runtime};
+use super::support::{Lab, WAIT, register_ghost, runtime};
 use super::terminal::on_terminal;
 
 fn produce(lab: &Lab, topic: &str, count: usize, bytes: usize) {
@@ -91,4 +94,26 @@ fn the_free_space_runs_out_only_if_the_log_outgrows_it_before_it_expires() {
         number("lastsSeconds"),
         number("roomBytes") / number("bytesPerSecond")
     );
+}
+
+#[test]
+fn the_totals_of_many_topics_name_the_failed_set_that_they_leave_out() {
+    let lab = Lab::start(&[], 1);
+    let topics = Vec::from_iter((0..201).map(|number| {
+        json!({ "topicName": format!("T{number}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6 })
+    }));
+    let body = json!({ "topicConfigList": topics }).to_string();
+    let create =
+        Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST).with_body(body.into_bytes());
+    runtime().block_on(async {
+        let client = Client::connect(lab.name_server()).await.unwrap();
+        let admin = client.admin().timeout(WAIT.0);
+        admin.raw(lab.broker(0), create).await.unwrap();
+    });
+    let unused = minimq_testkit::ports::unused_address();
+    register_ghost(&lab, "broker-z", &unused.to_string());
+    let run = lab.line("topic top");
+    let text = run.out + &run.err;
+    assert_eq!(run.status, 4, "{text}");
+    assert!(text.contains("totals leave out broker-z"), "{text}");
 }

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::access::guarded;
 use super::support::{Lab, WAIT, bare, runtime};
 use super::terminal::on_terminal;
+use crate::metrics::{metrics, values};
 
 /// Waits for an error of this kind that has these words. `--check` must fail then.
 fn error_found(name_server: &str, kind: &str, words: &str) {
@@ -277,4 +278,29 @@ fn the_lost_messages_of_a_stopped_group_are_named() {
     let described = lab.line("group describe billing");
     assert!(described.err.contains(loss), "{described:?}");
     assert!(lab.ok("cluster health --check").contains(loss));
+}
+
+#[test]
+fn health_asks_once_for_the_connections_and_queues_of_a_running_group() {
+    let (lab, runtime) = (Lab::start(&[("metricsExporterType", "PROM")], 1), runtime());
+    lab.topic("T", 1);
+    let _member = runtime.block_on(async {
+        let client = minimq_client::Client::connect(lab.name_server())
+            .await
+            .unwrap();
+        let member = client
+            .push_consumer("G")
+            .subscribe("T", minimq_client::Filter::all());
+        member.run(|_| async {}).await.unwrap()
+    });
+    lab.ok("cluster health");
+    let text = runtime.block_on(metrics(&lab.cluster.metrics()[1]));
+    for name in ["get_consumer_connection_list", "get_received_queues"] {
+        let counts = values(
+            &text,
+            "rocketmq_rpc_latency_milliseconds_count",
+            &[("request_code", name)],
+        );
+        assert_eq!(counts, [1.0], "{name}");
+    }
 }

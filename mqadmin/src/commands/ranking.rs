@@ -112,7 +112,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             shown(total.bytes, total.size_text())
         }),
         ("#InTPS", "inTps", |row| {
-            shown(row.rate, format!("{:.2}", row.rate))
+            shown(row.rate(), format!("{:.2}", row.rate()))
         }),
         ("#Lag", "lag", |row| same(row.lag)),
         (on_terminal("#Lag Time"), "lagMillis", |row| {

@@ -40,7 +40,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             one.total.as_ref().map(Total::size_text).unwrap_or_default()
         })
         .right("In/s", |one| {
-            html! { @if one.total.is_some() { (format!("{:.1}", one.rate)) } }
+            html! { @if one.total.is_some() { (format!("{:.1}", one.rate())) } }
         })
         .number("Largest lag", |one| one.total.as_ref().map(|_| one.lag))
         .right("Lag time", |one| one.slowest.time_text())
@@ -65,13 +65,13 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
 }
 
 fn tiles(total: &Total, figures: Option<&TopicFigures<'_>>) -> Markup {
-    let known = figures.and_then(|figures| Some((figures.total.as_ref()?, figures.rate)));
+    let known = figures.and_then(|figures| figures.total.as_ref());
     html! {
         dl.figures {
             (tile("Messages", html! { (number(total.messages)) }, None))
-            @if let Some((stored, rate)) = known {
+            @if let Some(stored) = known {
                 (tile("Stored", html! { (stored.size_text()) }, Some("an estimate".to_owned())))
-                (tile("In per second", html! { (format!("{rate:.1}")) }, None))
+                (tile("In per second", html! { (format!("{:.1}", stored.rate)) }, None))
             }
             (tile("Queues", html! { (number(total.queues as i64)) }, None))
             (tile("Last message", html! { small { (time(total.last_ms)) } }, None))

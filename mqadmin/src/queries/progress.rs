@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
 use minimq_protocol::body::{
-    ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue, OffsetWrapper,
+    Connection, ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue,
+    OffsetWrapper,
 };
 use minimq_protocol::code::response;
 
@@ -74,6 +75,8 @@ pub(crate) struct Software {
 pub(crate) struct GroupProgress {
     pub(crate) group: String,
     pub(crate) clients: BTreeSet<String>,
+    /// The members' connections, by the address of the master that has them.
+    pub(super) connections: BTreeMap<String, Vec<Connection>>,
     pub(crate) newest: Option<Software>,
     pub(crate) consume_type: Option<ConsumeType>,
     pub(crate) model: Option<MessageModel>,
@@ -98,7 +101,9 @@ impl GroupProgress {
         }
     }
 
-    fn add_members(&mut self, members: &FullConsumerConnection) {
+    fn add_members(&mut self, master: &str, members: &FullConsumerConnection) {
+        self.connections
+            .insert(master.to_owned(), members.connection_set.clone());
         for member in &members.connection_set {
             let version = members.extras.of(member);
             let software = Software {
@@ -148,7 +153,7 @@ pub(crate) async fn with_members(
         let mut progress = GroupProgress::of(group);
         for (addr, answer) in group.masters_with_members.iter().zip(answers) {
             match answer {
-                Ok(members) => progress.add_members(&members),
+                Ok(members) => progress.add_members(addr, &members),
                 // The last member has just left.
                 Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
                 Err(error) => missing.push(format!("{} at {addr}: {error}", group.group)),

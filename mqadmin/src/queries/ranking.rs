@@ -18,6 +18,9 @@ use crate::failure::Failure;
 use crate::text;
 use crate::values::choice;
 
+/// Only a topic's route says whether a failed broker set has a part of it. With more topics than this, a notice replaces the lookups.
+const MAX_ROUTE_LOOKUPS: usize = 200;
+
 /// Goes with each table of sizes.
 pub(crate) const SIZE_NOTE: &str = "Sizes are estimates, for one copy and without the archive.";
 
@@ -149,12 +152,17 @@ pub(crate) struct TopicFigures<'t> {
     pub(crate) topic: &'t str,
     /// `None` if a broker has not answered, or the user may not see the topic.
     pub(crate) total: Option<Total>,
-    /// Messages received per second.
-    pub(crate) rate: f64,
     /// The lag of the group that is furthest behind.
     pub(crate) lag: i64,
     /// Of the group whose oldest message has waited longest.
     pub(crate) slowest: Lag,
+}
+
+impl TopicFigures<'_> {
+    /// Messages received per second.
+    pub(crate) fn rate(&self) -> f64 {
+        self.total.map_or(0.0, |total| total.rate)
+    }
 }
 
 /// The lags of each topic's groups.
@@ -209,7 +217,15 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     for topic in topics.iter().filter(|topic| is_of_brokers(topic, &sets)) {
         totals.entry(topic.clone()).or_default();
     }
-    if !failed.is_empty() {
+    if failed.is_empty() {
+        return Ok((totals, missing));
+    }
+    if totals.len() > MAX_ROUTE_LOOKUPS {
+        missing.push(format!(
+            "the topics' totals leave out {}",
+            failed.join(", ")
+        ));
+    } else {
         // A part of a topic must not pass for the whole.
         let reported = Vec::from_iter(totals.keys().cloned());
         let routes = cx.all(&reported, |topic| cx.admin.topic_route(topic)).await;
@@ -280,7 +296,6 @@ pub(crate) async fn topics<'t>(
         TopicFigures {
             topic,
             total,
-            rate: total.map_or(0.0, |total| total.rate),
             lag: lags().map(|lag| lag.messages).fold(0, i64::max),
             slowest: lags()
                 .max_by_key(|lag| (lag.waiting > 0, lag.time))
@@ -290,7 +305,7 @@ pub(crate) async fn topics<'t>(
     order.sort(&mut list, |topic| {
         (
             topic.total.map_or(-1, |total| total.rank_by_size()),
-            topic.rate,
+            topic.rate(),
             topic.lag,
         )
     });

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use minimq_client::{Delivery, Error};
 use minimq_protocol::body::{
-    ConsumeType, ConsumerConnection, ConsumerRunningInfo, MessageModel, MessageQueue,
-    ProcessQueueInfo,
+    Connection, ConsumeType, ConsumerRunningInfo, MessageModel, MessageQueue, ProcessQueueInfo,
+    ReceivedQueue,
 };
 use minimq_protocol::name;
 
 use super::{Blocker, Finding, Limits, Master, Severity, finding, group_settings};
-use crate::context::{Context, Place};
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters;
@@ -57,10 +57,11 @@ pub(super) async fn examine(
         })
         .collect();
     found.extend(lags.iter().filter_map(|group| lagging(group, late)));
-    receiving(cx, &groups, found).await;
+    let received = received_queues(cx, &groups).await;
+    receiving(&received, found);
     group_settings::examine(masters, &groups, found);
-    duplicates(cx, masters, &groups, found).await;
-    members(cx, &groups, stuck, found).await;
+    duplicates(&groups, found);
+    members(cx, &groups, &received, stuck, found).await;
     Ok(missing)
 }
 
@@ -125,9 +126,9 @@ fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
 }
 
 /// Client ids for which a broker has two connections of the same group.
-fn repeated(members: &ConsumerConnection) -> Vec<(String, Vec<String>)> {
+fn repeated(members: &[Connection]) -> Vec<(String, Vec<String>)> {
     let mut addrs: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for member in &members.connection_set {
+    for member in members {
         addrs
             .entry(&member.client_id)
             .or_default()
@@ -145,25 +146,14 @@ fn repeated(members: &ConsumerConnection) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-async fn duplicates(
-    cx: &Context,
-    masters: &[Master<'_>],
-    groups: &[GroupProgress],
-    found: &mut Vec<Finding>,
-) {
-    let online = groups.iter().filter(|group| !group.clients.is_empty());
-    let asked: Vec<(&GroupProgress, &Place)> = online
-        .flat_map(|group| masters.iter().map(move |master| (group, master.place)))
-        .collect();
-    let answers = cx
-        .all(&asked, |(group, place)| {
-            cx.admin
-                .consumer_connections(&group.group, Some(&place.addr))
-        })
-        .await;
+fn duplicates(groups: &[GroupProgress], found: &mut Vec<Finding>) {
     let mut seen = BTreeSet::new();
-    for ((group, _), answer) in asked.iter().zip(answers) {
-        for (id, addrs) in answer.map(|members| repeated(&members)).unwrap_or_default() {
+    for group in groups {
+        for (id, addrs) in group
+            .connections
+            .values()
+            .flat_map(|members| repeated(members))
+        {
             if seen.insert((group.group.clone(), id.clone())) {
                 found.push(finding(
                     Severity::Error,
@@ -185,6 +175,7 @@ type Told = BTreeMap<String, ConsumerRunningInfo>;
 async fn members(
     cx: &Context,
     groups: &[GroupProgress],
+    received: &ReceivedByGroup<'_>,
     stuck: Duration,
     found: &mut Vec<Finding>,
 ) {
@@ -230,7 +221,7 @@ async fn members(
             ),
         }
     }
-    without_owner(cx, &told, found).await;
+    without_owner(cx, &told, received, found).await;
     without_progress(cx, &told, stuck, found).await;
 }
 
@@ -251,19 +242,38 @@ async fn ask(cx: &Context, group: &GroupProgress) -> Result<Told, Error> {
     Ok(told)
 }
 
-/// Finds groups that receive a topic of type FIFO without order, or that have too many messages in flight.
-async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Finding>) {
-    let asked = Vec::from_iter(
-        groups
-            .iter()
-            .filter(|group| !group.clients.is_empty())
-            .take(MAX_ASKED),
-    );
+/// The queues from which each group receives single messages (RocketMQ's pop).
+type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
+
+/// Asks the masters to which each group's members are connected, so no routes are needed.
+async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> ReceivedByGroup<'g> {
+    let mut requests = Vec::new();
+    for group in groups {
+        requests.extend(
+            group
+                .connections
+                .keys()
+                .map(|master| (group.group.as_str(), master)),
+        );
+    }
     let answers = cx
-        .all(&asked, |group| cx.admin.received_queues(&group.group))
+        .all(&requests, |(group, master)| {
+            cx.admin.received_queues_at(master, group)
+        })
         .await;
-    for (GroupProgress { group, .. }, queues) in asked.into_iter().zip(answers) {
-        let queues = queues.unwrap_or_default();
+    let mut received = ReceivedByGroup::new();
+    for ((group, _), queues) in requests.into_iter().zip(answers) {
+        received
+            .entry(group)
+            .or_default()
+            .extend(queues.unwrap_or_default());
+    }
+    received
+}
+
+/// Finds groups that receive a topic of type FIFO without order, or that have too many messages in flight.
+fn receiving(received: &ReceivedByGroup<'_>, found: &mut Vec<Finding>) {
+    for (group, queues) in received {
         let full = queues.iter().filter(|one| one.at_limit && one.waiting > 0);
         found.extend(BTreeSet::from_iter(full.map(|one| &one.queue.broker_name)).iter().map(|broker| {
             finding(
@@ -275,8 +285,8 @@ async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Findi
             )
             .of_group(group)
         }));
-        let unordered = queues.into_iter().filter(|one| one.unordered);
-        found.extend(BTreeSet::from_iter(unordered.map(|one| one.queue.topic)).iter().map(|topic| {
+        let unordered = queues.iter().filter(|one| one.unordered);
+        found.extend(BTreeSet::from_iter(unordered.map(|one| &one.queue.topic)).iter().map(|topic| {
             finding(
                 Severity::Warning,
                 "no order",
@@ -289,28 +299,40 @@ async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Findi
     }
 }
 
+/// The topics that any member subscribes, without retry topics.
+fn subscribed_topics(members: &Told) -> BTreeSet<&str> {
+    let subscriptions = members.values().flat_map(|info| &info.subscription_set);
+    subscriptions
+        .map(|subscription| subscription.topic.as_str())
+        .filter(|topic| !topic.starts_with(name::RETRY_PREFIX))
+        .collect()
+}
+
 /// Finds queues of subscribed topics that no member consumes.
-async fn without_owner(cx: &Context, told: &[(&GroupProgress, Told)], found: &mut Vec<Finding>) {
+async fn without_owner(
+    cx: &Context,
+    told: &[(&GroupProgress, Told)],
+    received: &ReceivedByGroup<'_>,
+    found: &mut Vec<Finding>,
+) {
+    let topics = told
+        .iter()
+        .flat_map(|(_, members)| subscribed_topics(members));
+    let topics = Vec::from_iter(BTreeSet::from_iter(topics));
+    let routes = cx.all(&topics, |topic| cx.admin.topic_route(topic)).await;
+    let routes = BTreeMap::from_iter(topics.into_iter().zip(routes));
     for (group, members) in told {
         // If a group broadcasts, every member has all queues.
         if group.model != Some(MessageModel::Clustering) {
             continue;
         }
-        let mut topics = BTreeSet::new();
-        for info in members.values() {
-            topics.extend(info.subscription_set.iter().map(|one| &one.topic));
-        }
-        let received = cx
-            .admin
-            .received_queues(&group.group)
-            .await
+        let received = received
+            .get(group.group.as_str())
+            .map(Vec::as_slice)
             .unwrap_or_default();
         let mut names = Vec::new();
-        for topic in topics {
-            if topic.starts_with(name::RETRY_PREFIX) {
-                continue;
-            }
-            let Ok(route) = cx.admin.topic_route(topic).await else {
+        for topic in subscribed_topics(members) {
+            let Some(Ok(route)) = routes.get(topic) else {
                 continue;
             };
             let has_owner = |queue: &MessageQueue| {
@@ -464,8 +486,6 @@ async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::body::Connection;
-
     use super::*;
 
     #[test]
@@ -475,10 +495,7 @@ mod tests {
             client_addr: addr.to_owned(),
             ..Connection::default()
         };
-        let members = ConsumerConnection {
-            connection_set: vec![member("a", "h:1"), member("a", "h:2"), member("b", "h:3")],
-            ..ConsumerConnection::default()
-        };
+        let members = [member("a", "h:1"), member("a", "h:2"), member("b", "h:3")];
         assert_eq!(
             repeated(&members),
             [("a".to_owned(), vec!["h:1".to_owned(), "h:2".to_owned()])]
