@@ -199,25 +199,15 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
 /// An error with its code at the end, in the form that scripts for the stock tool look for.
 fn describe(error: &Error) -> String {
     if dialect::is_plain() {
-        return without_next_attempt(wording::plain(error));
+        return wording::without_next_attempt(&wording::plain(error));
     }
-    let text = without_next_attempt(error.to_string());
+    let text = wording::without_next_attempt(&error.to_string());
     let Some(code) = error.code() else {
         return text;
     };
     let name = response::name(code).unwrap_or("unknown");
     let text = text.replacen(&format!("code {code} ({name})"), name, 1);
     format!("{text} (CODE: {code})")
-}
-
-/// The transport says when it would connect again, but a command that has failed makes no further attempt.
-fn without_next_attempt(text: String) -> String {
-    if let Some((before, rest)) = text.split_once(", next attempt in ")
-        && let Some((_, after)) = rest.split_once(" ms")
-    {
-        return format!("{before}{after}");
-    }
-    text
 }
 
 fn with_addr(text: String, addr: &str) -> String {

@@ -4,28 +4,20 @@ use maud::{Markup, html};
 
 use crate::cause::Cause;
 use crate::failure::Failure;
+use crate::wording::{without_next_attempt, without_spans};
 
 /// A message without the details that only matter in a log.
 pub(super) fn plain(message: &str) -> String {
     // The name server's remark only repeats that it does not know the topic.
     let before_remark = message.split(": No topic route info").next();
-    let mut text = before_remark.unwrap_or(message).trim().to_owned();
+    let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
     for (start, end) in [
-        (", next attempt in ", " ms"),
         (" (os error ", ")"),
         (" (CODE: ", ")"),
         // The console of `minimq` has no such option.
         (": give one with --access-key", "MINIMQ_SECRET_KEY"),
     ] {
-        let mut pieces = text.split(start);
-        let mut shorter = pieces.next().unwrap_or_default().to_owned();
-        for piece in pieces {
-            match piece.split_once(end) {
-                Some((_, after)) => shorter.push_str(after),
-                None => shorter.extend([start, piece]),
-            }
-        }
-        text = shorter;
+        text = without_spans(&text, start, end);
     }
     text
 }

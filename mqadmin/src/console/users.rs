@@ -6,12 +6,14 @@ use maud::{Markup, html};
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 
 use super::page::{Fields, Page, Table, badge, count, empty, is_found, part};
+use super::prose::with_code;
 use super::search_form::name_search;
 use super::site::Site;
 use crate::cause::has_no_users;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::settings::policy_type;
+use crate::wording::USERS_OFF;
 
 /// What the page shows of a user. Brokers of RocketMQ also send its password.
 #[derive(PartialEq, Eq)]
@@ -86,8 +88,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     });
     let (answers, missing) = match answers.await {
         Err(Failure::Client(error)) if is_foreign(&error) || has_no_users(&error) => {
-            let body =
-                html! { p.empty { "Users are off. " code { "minimq node --key" } " has them." } };
+            let body = html! { p.empty { (with_code(USERS_OFF)) } };
             return Ok(Page::new("/users", "Users", body));
         }
         answers => answers?,
