@@ -8,6 +8,7 @@ use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
+use super::node_table;
 use super::overview::{BROKER_COLUMNS, BROKER_SPARE};
 use super::repeat::repeat;
 use super::shape::key_lines;
@@ -19,6 +20,7 @@ use crate::failure::Failure;
 use crate::operations::order::warn_of_write_permission;
 use crate::operations::shorter_time;
 use crate::queries::brokers::{first_rate, version};
+use crate::queries::cluster::ClusterState;
 use crate::queries::overview::{BrokerState, states_of};
 use crate::queries::pairs;
 use crate::queries::topics::TIME_KEYS;
@@ -157,21 +159,27 @@ pub(super) fn updated_line(addr: &str) -> String {
     }
 }
 
+/// Says why a broker has reported no statistics.
+fn unreachable_line(BrokerState { place, figures, .. }: &BrokerState) -> Option<String> {
+    let error = figures.as_ref().err()?;
+    Some(format!(
+        "broker {} at {}: {error}",
+        place.broker, place.addr
+    ))
+}
+
 async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
+    // A terminal also shows the nodes that are down. Scripts get only the registered brokers, as from RocketMQ's tool.
+    if dialect::is_plain() && !args.more_stats {
+        let state = ClusterState::read(cx, args.cluster.as_deref()).await?;
+        let missing = state
+            .nodes()
+            .filter_map(|node| unreachable_line(&node.broker));
+        return Ok(node_table::text(&state).missing(missing));
+    }
     let places = cx.places(args.cluster.as_deref()).await?;
     let rows = states_of(cx, places).await;
-    let missing = rows
-        .iter()
-        .filter_map(|BrokerState { place, figures, .. }| {
-            let error = figures.as_ref().err()?;
-            Some(format!(
-                "broker {} at {}: {error}",
-                place.broker, place.addr
-            ))
-        });
-    if dialect::is_plain() && !args.more_stats {
-        return Ok(members_table(&rows).missing(missing));
-    }
+    let missing = rows.iter().filter_map(unreachable_line);
     // The text shows either rates or totals. JSON always has both.
     let more = args.more_stats;
     let rates = |heading: &'static str| if more { "" } else { heading };

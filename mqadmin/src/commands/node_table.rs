@@ -1,4 +1,4 @@
-//! The summary and the table of nodes, with which `cluster health` and `cluster describe` begin.
+//! The summary and the table of nodes, with which `cluster health` and `cluster describe` begin. `broker list` shows them too.
 
 use serde_json::Value;
 
