@@ -390,3 +390,13 @@ fn an_attachment_is_listed_before_its_group_consumes() {
         "{listed}"
     );
 }
+
+#[test]
+fn a_group_that_has_only_a_filter_is_described() {
+    let lab = lab_with(&orders());
+    lab.ok(&format!("filter attach -g new -t T --where {LARGE}"));
+    let text = lab.ok("group describe new");
+    assert!(text.contains(LARGE), "{text}");
+    let unknown = lab.line("group describe other");
+    assert!(unknown.err.contains("no group other"), "{}", unknown.err);
+}

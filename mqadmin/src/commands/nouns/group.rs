@@ -259,13 +259,18 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     let masters = Target::of_cluster(cluster.as_deref())
         .masters_or_all(cx)
         .await?;
-    let found = Kind::Group.existing(cx, group, &masters).await?;
+    let attached = attachments_of(cx, group).await;
+    // A filter can be attached before the group's first consumer creates its settings.
+    let found = if attached.as_ref().is_ok_and(|filters| !filters.is_empty()) {
+        Kind::Group.settings(cx, group, &masters).await?
+    } else {
+        Kind::Group.existing(cx, group, &masters).await?
+    };
     let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     let of_group = ConsumerProgressArgs::of_group(group, cluster.as_deref());
-    let (lags, members, filters, progress) = tokio::join!(
+    let (lags, members, progress) = tokio::join!(
         lag::read(cx, &holders, Scope::Group(group)),
         members(cx, group),
-        filters(cx, group),
         progress(cx, &of_group)
     );
     let offline = Report::new(json!([])).line("No member is connected.");
@@ -277,7 +282,11 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .and_then(|(mut groups, _)| groups.pop())
         .unwrap_or_default();
     let state = state(group, &found.sets, &members, &lag);
-    let filters = filters.unwrap_or_else(Report::failed);
+    let filters = match attached {
+        Ok(attached) if attached.is_empty() => Report::new(json!([])),
+        Ok(attached) => attachments_table(&attached),
+        Err(failure) => Report::failed(failure),
+    };
     let parts = vec![
         ("topics", topics(cx, &lag)),
         ("members", members),
@@ -292,6 +301,7 @@ fn state(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) ->
     let is_paused = |set: &&SetSettings| set.values.get("consumeEnable") == Some(&json!(false));
     let paused = Vec::from_iter(sets.iter().filter(is_paused).map(|set| set.broker.as_str()));
     let state = match members.json().as_array().map(Vec::len) {
+        _ if sets.is_empty() => "has a filter, but no settings yet".to_owned(),
         _ if paused.len() == sets.len() => "is paused".to_owned(),
         _ if !paused.is_empty() => format!("is paused at {}", paused.join(", ")),
         None => "is not paused".to_owned(),
@@ -337,13 +347,6 @@ async fn members(cx: &Context, group: &str) -> Outcome {
             }),
         ],
     ))
-}
-
-async fn filters(cx: &Context, group: &str) -> Outcome {
-    Ok(match &attachments_of(cx, group).await?[..] {
-        [] => Report::new(json!([])),
-        attached => attachments_table(attached),
-    })
 }
 
 async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
