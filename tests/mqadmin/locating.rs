@@ -237,3 +237,29 @@ fn a_key_is_found_in_the_archive() {
     finds(&lab, "T -k first", &["T queued"]);
     finds(&lab, "-k first", &["T queued"]);
 }
+
+#[test]
+fn a_filter_that_blocks_the_queue_is_named() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    lab.ok("group create G");
+    lab.ok("filter attach -g G -t T --where $.total>1");
+    lab.send("T", "no-json", "-k bad");
+    lab.send("T", r#"{"total":2}"#, "-k behind");
+    lab.stored("T", 2);
+    commit(&lab, "G", "T", 0);
+    let state = |key: &str| search(&lab, &format!("-k {key}"))["locations"][0]["groups"][0].clone();
+    for key in ["bad", "behind"] {
+        WAIT.until("the filter", || {
+            state(key)["blockingFilter"] == "where $.total>1"
+        });
+        assert_eq!(state(key)["state"], "waiting");
+    }
+    let text = lab.ok("topic search -k behind");
+    assert!(text.contains("filter (where $.total>1) fails"), "{text}");
+
+    commit(&lab, "G", "T", 1);
+    for key in ["bad", "behind"] {
+        assert_eq!(state(key)["blockingFilter"], json!(null));
+    }
+}

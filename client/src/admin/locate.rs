@@ -31,15 +31,27 @@ pub fn take_message(admin: &Admin, addr: &str, location: &mut Location) -> Resul
         .map_err(|error| Error::bad_answer(addr, error))
 }
 
-/// Whether a group's attached filter lets a message through. `None` if that is not certain.
-pub async fn passes_filter(
+/// What a group's attached filter does with one message.
+#[derive(Debug)]
+pub struct FilterTrial {
+    /// Whether the filter lets the message through. `None` if that is not certain.
+    pub is_delivered: Option<bool>,
+    /// The filter's name or expression, if it fails on the message and thereby blocks the queue.
+    pub blocking_filter: Option<String>,
+}
+
+/// Runs a group's attached filter on a message. `None` if the group has no filter, or a request fails.
+pub async fn try_attached_filter(
     admin: &Admin,
     addr: &str,
     group: &str,
     message: &Delivery,
-) -> Option<bool> {
+) -> Option<FilterTrial> {
     let attached = admin.attached_filter(addr, group, message.record().topic());
     let attachment = attached.await.ok()??.attachment;
-    let verdict = admin.try_filter(addr, &attachment, message).await;
-    verdict.ok()?.is_delivered
+    let verdict = admin.try_filter(addr, &attachment, message).await.ok()?;
+    Some(FilterTrial {
+        is_delivered: verdict.is_delivered,
+        blocking_filter: verdict.blocks_queue.then(|| attachment.filter()),
+    })
 }

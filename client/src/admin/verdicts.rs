@@ -2,6 +2,7 @@
 
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::on_error::OnError;
 use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
 use minimq_protocol::name::RETRY_PREFIX;
 use minimq_protocol::properties::name::RETRY_TOPIC;
@@ -15,6 +16,8 @@ use crate::error::Result;
 pub(super) struct Verdict {
     /// Whether the filter has let the group get the message, or will. `None` if that is not certain.
     pub(super) is_delivered: Option<bool>,
+    /// Whether the filter fails on the message, and its policy then blocks the queue.
+    pub(super) blocks_queue: bool,
     pub(super) explanation: String,
 }
 
@@ -22,6 +25,7 @@ impl Verdict {
     fn uncertain(explanation: String) -> Self {
         Self {
             is_delivered: None,
+            blocks_queue: false,
             explanation,
         }
     }
@@ -82,11 +86,14 @@ impl Admin {
             .with_body(message.record().clone().into_raw());
         let answer = self.call(addr, request).await?;
         let policy = &*attachment.on_error;
+        let on_error = OnError::parse(policy);
+        let blocks_queue = on_error == OnError::Fail && answer.ext.get(FAILURE).is_some();
         let (is_delivered, action) = match (answer.ext.get(KEPT), answer.ext.get(FAILURE)) {
             (Some("true"), _) => (Some(true), "keeps the message".to_owned()),
             (Some(_), _) => (Some(false), "drops the message".to_owned()),
             (None, Some(why)) => (
-                matches!(policy, "pass" | "drop").then_some(policy == "pass"),
+                matches!(on_error, OnError::Pass | OnError::Drop)
+                    .then_some(on_error == OnError::Pass),
                 format!("fails on the message, and its policy is {policy}: {why}"),
             ),
             (None, None) => (
@@ -96,12 +103,17 @@ impl Admin {
         };
         let explanation = format!("the group's filter {} {action}", attachment.filter());
         if attachment.attached_timestamp > message.stored_ms() {
-            return Ok(Verdict::uncertain(format!(
+            let verdict = Verdict::uncertain(format!(
                 "{explanation}. It was attached after the message was stored, so the group may have passed the message before"
-            )));
+            ));
+            return Ok(Verdict {
+                blocks_queue,
+                ..verdict
+            });
         }
         Ok(Verdict {
             is_delivered,
+            blocks_queue,
             explanation,
         })
     }

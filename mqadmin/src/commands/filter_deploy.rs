@@ -9,6 +9,7 @@ use minimq_client::admin::{ClusterFilters, FilterChange};
 use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
 use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::internal::on_error::OnError;
 use serde_json::json;
 
 use super::compiling::CompileProgress;
@@ -179,12 +180,12 @@ pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>
 }
 
 fn error_policy(policy: &str) -> String {
-    let effect = match policy {
+    let effect = match OnError::parse(policy) {
         _ if !dialect::is_plain() => return format!("on an error: {policy}"),
-        "pass" => "the group gets the message",
-        "drop" => "the message is dropped",
-        "dead-letter" => "the message becomes a dead letter",
-        _ => "the group waits",
+        OnError::Pass => "the group gets the message",
+        OnError::Drop => "the message is dropped",
+        OnError::DeadLetter => "the message becomes a dead letter",
+        OnError::Fail => "the group waits",
     };
     format!("If the filter fails, {effect}.")
 }
@@ -492,7 +493,9 @@ pub(super) fn attachments_table(rows: &[Attachment]) -> Report {
         )
     });
     let blocking = rows.iter().filter(|row| {
-        dialect::is_plain() && row.sums.failed > 0 && row.sums.attachment.on_error == "fail"
+        dialect::is_plain()
+            && row.sums.failed > 0
+            && OnError::parse(&row.sums.attachment.on_error) == OnError::Fail
     });
     let blocking = blocking.map(|row| {
         format!(

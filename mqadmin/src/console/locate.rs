@@ -9,7 +9,7 @@ use super::search::selection;
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::Failure;
-use crate::queries::locate::{KeyMatches, KeySearch, Located, consumption_text};
+use crate::queries::locate::{KeyMatches, KeySearch, Located, blocking_text, consumption_text};
 use crate::queries::shape::body_text;
 use crate::text;
 
@@ -27,6 +27,7 @@ pub(super) fn state_cell(state: &GroupState) -> Markup {
     };
     html! {
         (badge(kind, consumption_text(state.state)))
+        @if let Some(reason) = blocking_text(state) { " " (reason) }
         @if !state.is_online { " " span.dim { "no member is connected" } }
     }
 }

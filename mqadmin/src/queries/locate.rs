@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use minimq_client::internal::{locate_at, passes_filter, take_message};
-use minimq_client::{Delivery, Error};
+use minimq_client::internal::{FilterTrial, locate_at, take_message, try_attached_filter};
+use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::internal::locate::{
     Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_of,
 };
@@ -12,12 +12,13 @@ use minimq_protocol::internal::locate::{
 use super::answers::is_foreign;
 use super::lag::is_shown;
 use super::messages::BROKERS_MOST;
+use super::one_queue::message_at;
 use super::selection::Selection;
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::text;
 
-/// Maximum number of times that a search has an attached filter run again. Each takes two requests.
+/// Maximum number of group states for which a search runs the attached filter again. Each takes several requests.
 const MAX_VERDICTS: usize = 64;
 
 pub(crate) struct KeySearch<'s> {
@@ -194,23 +195,65 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
                 Consumption::Waiting | Consumption::Consumed | Consumption::Passed
             );
             if state.has_filter && is_open {
-                trials.push((&broker.addr, state.group.clone(), &*message));
-                states.push(&mut state.state);
+                trials.push((&*broker, state.clone(), &*message));
+                states.push(state);
             }
         }
     }
     trials.truncate(MAX_VERDICTS);
-    let verdicts = cx.all(&trials, |(addr, group, message)| {
-        passes_filter(&cx.admin, addr, group, message)
+    let verdicts = cx.all(&trials, |(broker, state, message)| {
+        run_filter(cx, broker, state, message)
     });
     let mut verdicts = verdicts.await.into_iter();
     for state in states {
-        match verdicts.next().flatten() {
-            Some(false) => *state = Consumption::FilteredOut,
-            None if *state == Consumption::Consumed => *state = Consumption::Passed,
+        let trial = verdicts.next().flatten();
+        match (
+            trial.as_ref().and_then(|trial| trial.is_delivered),
+            state.state,
+        ) {
+            (Some(false), _) => state.state = Consumption::FilteredOut,
+            (None, Consumption::Consumed) => state.state = Consumption::Passed,
+            (_, Consumption::Waiting) => {
+                state.blocking_filter = trial.and_then(|trial| trial.blocking_filter)
+            }
             _ => {}
         }
     }
+}
+
+/// Runs a group's filter on a message. A waiting message is also blocked if the filter fails at the group's offset.
+async fn run_filter(
+    cx: &Context,
+    broker: &Place,
+    state: &GroupState,
+    message: &Delivery,
+) -> Option<FilterTrial> {
+    let mut trial = try_attached_filter(&cx.admin, &broker.addr, &state.group, message).await?;
+    if state.state == Consumption::Waiting && trial.blocking_filter.is_none() {
+        let record = message.record();
+        let queue = MessageQueue::new(record.topic(), &broker.broker, record.queue_id());
+        trial.blocking_filter = blocking_filter(cx, &broker.addr, &state.group, &queue).await;
+    }
+    Some(trial)
+}
+
+/// The filter that blocks a queue at the group's committed offset, if there is one.
+async fn blocking_filter(
+    cx: &Context,
+    addr: &str,
+    group: &str,
+    queue: &MessageQueue,
+) -> Option<String> {
+    let stats = cx
+        .admin
+        .consume_stats_at(addr, group, Some(&queue.topic))
+        .await
+        .ok()?;
+    let offset = stats.offset_table.get(queue)?.consumer_offset;
+    let next = message_at(cx, queue, offset).await.ok()??;
+    try_attached_filter(&cx.admin, addr, group, &next)
+        .await?
+        .blocking_filter
 }
 
 impl Located {
@@ -253,4 +296,12 @@ pub(crate) fn consumption_text(state: Consumption) -> &'static str {
         Consumption::Broadcast => "unknown: the group broadcasts",
         Consumption::Unknown => "unknown",
     }
+}
+
+/// Says which filter keeps a group from reaching the message, if one does.
+pub(crate) fn blocking_text(state: &GroupState) -> Option<String> {
+    let filter = state.blocking_filter.as_ref()?;
+    Some(format!(
+        "the group's filter ({filter}) fails on this message or an earlier one, and blocks the queue"
+    ))
 }

@@ -78,6 +78,8 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GroupState: Standard {
+        /// The attached filter that blocks the queue at or before the message. The tool fills this in, since brokers keep no verdicts.
+        blocking_filter: Option<String> = "blockingFilter";
         /// The group.
         group: String = "group";
         /// Whether a filter is attached. The state does not include its verdict.

@@ -10,6 +10,7 @@ pub mod health;
 pub mod lag;
 pub mod limits;
 pub mod locate;
+pub mod on_error;
 pub mod remains;
 pub mod request_traits;
 pub mod sickness;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
+use minimq_protocol::internal::on_error::OnError;
 use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::name::{
     FILTERSRV_CONSUMER_GROUP, RETRY_PREFIX, TOOLS_CONSUMER_GROUP, is_system_group,
@@ -285,7 +286,7 @@ impl Planner<'_> {
 fn may_drop_more(before: &FilterAttachment, after: &FilterAttachment) -> bool {
     before.hash != after.hash
         || before.parameters != after.parameters
-        || after.on_error == "drop" && before.on_error != "drop"
+        || OnError::parse(&after.on_error) == OnError::Drop && before.on_error != after.on_error
 }
 
 fn settings(attachment: &FilterAttachment) -> Settings {

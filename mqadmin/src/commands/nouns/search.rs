@@ -13,7 +13,9 @@ use crate::commands::message_queries::{Track, tracks};
 use crate::commands::shape::{Charset, record_json};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::locate::{KeyMatches, KeySearch, Located, consumption_text, group_states};
+use crate::queries::locate::{
+    KeyMatches, KeySearch, Located, blocking_text, consumption_text, group_states,
+};
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::selection::Selection;
 use crate::reach::Needs;
@@ -125,8 +127,11 @@ fn location_lines(located: &Located) -> Vec<String> {
 
 fn group_line(state: &GroupState) -> String {
     let offline = if state.is_online { "" } else { " (offline)" };
+    let blocked = blocking_text(state)
+        .map(|reason| format!("; {reason}"))
+        .unwrap_or_default();
     format!(
-        "  group {}{offline}: {}",
+        "  group {}{offline}: {}{blocked}",
         state.group,
         consumption_text(state.state)
     )
@@ -140,7 +145,7 @@ fn location_json(
     }: &Located,
 ) -> Value {
     let groups = location.groups.iter().map(|state| {
-        json!({ "group": state.group, "state": state.state.as_str(), "online": state.is_online })
+        json!({ "group": state.group, "state": state.state.as_str(), "online": state.is_online, "blockingFilter": state.blocking_filter })
     });
     json!({
         "topic": location.topic, "stage": location.stage.as_str(), "due": location.due_ms, "group": location.owner,
