@@ -13,8 +13,7 @@ use crate::io::{Disk, DiskFile, RealDisk};
 use crate::small_file::replace_file;
 use crate::store::Store;
 
-/// The folder of the log while a store is being restored.
-pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
+pub use crate::log_store::unfinished_restore::UNFINISHED_LOG;
 
 /// An empty file in a restored store. The broker that finds it only reads the archive, which the original may still use.
 pub const RESTORED: &str = "restored";
@@ -22,18 +21,6 @@ pub const RESTORED: &str = "restored";
 /// An empty file in a restored store. The broker that finds it leaves its cluster's catalog, whose deletions would undo the restore.
 #[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
-
-/// Refuses the store of a restore that has broken off. It would open as an empty one.
-pub(crate) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
-    match disk.exists(&root.join(UNFINISHED_LOG)) {
-        true => Err(StoreError::io(
-            root,
-            "open",
-            io::Error::other("`mqadmin restore` has not finished this store: run it again"),
-        )),
-        false => Ok(()),
-    }
-}
 
 /// What the log from `first` on does not tell, as lines of the file `queues`: the offsets at which queues begin, and the deleted topics.
 pub fn catalogue(store: &Store, first: i64) -> String {

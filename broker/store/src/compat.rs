@@ -1,6 +1,8 @@
 //! Released functions that more general ones have replaced. They stay so that programs written against a release compile.
 
-use crate::{AppendMessage, AppendOutcome, Appended, Author, LogStore};
+use crate::append::message::{AppendMessage, AppendOutcome};
+use crate::append::{Appended, Author};
+use crate::log_store::LogStore;
 
 impl LogStore {
     /// [`LogStore::append_as`] for a producer.

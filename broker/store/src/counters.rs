@@ -75,7 +75,7 @@ counters! {
 }
 
 pub(crate) mod checks {
-    use super::{AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     counters! {
         /// What the checks of log, queues and index have done since the store was opened. These are no fields of `Counters`, because

@@ -1,6 +1,6 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
-pub use crate::consume_queue::cursor::QueueCursor;
+pub use crate::commit_log::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::consume_queue::usage::QueueUsage;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
@@ -10,13 +10,12 @@ pub use crate::log_store::cut::Aside;
 pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
-pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};
-pub use crate::read::sparse::sparse_records;
+pub use crate::read::archived::{Archive, ArchivedRecord, Seam};
+pub use crate::read::cursor::QueueCursor;
 pub use crate::repair::check::{
     check_reports, deleted_log_file, find_damage, give_up, repair, salvage,
 };
 pub use crate::repair::end::{DoubtfulEnd, undo_unused_epoch};
-pub use crate::repair::sound::{first_sound_run, next_sound_record, sound_len};
 pub use crate::retention::cleaner::FileAges;
 pub use crate::scrub::ScrubPass;
 pub use crate::sizes::shorter_log_files;
@@ -25,13 +24,15 @@ pub use crate::sync_monitor::{RunningSync, SyncMonitor};
 pub use crate::verify::verify_and_show;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::append::Notify;
-use crate::{
-    AppendMessage, AppendOutcome, Appended, Author, PhysicalOffset, ReplicaError, Store, StoreError,
-};
+use crate::append::message::{AppendMessage, AppendOutcome};
+use crate::append::{Appended, Author, Notify};
+use crate::error::{Refusal, ReplicaError, StoreError};
+use crate::offset::PhysicalOffset;
+use crate::store::Store;
 
 /// What the checks of log, queues and index have done.
 #[must_use]
@@ -51,7 +52,7 @@ pub fn time_out_flush_waiters(store: &Store) {
 }
 
 /// Refuses producers while the disk hangs; `None` admits them again.
-pub fn set_disk_hung(store: &Store, refusal: Option<crate::Refusal>) {
+pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
 }
 
@@ -127,6 +128,18 @@ pub fn sound_records(
     store.reader().sound_records(places)
 }
 
+/// Reads scattered records, given by ascending offset and length, without filling the block cache. A corrupt record is `None`.
+/// The caller must verify each record with [`crate::read::Reader::checked_record`].
+///
+/// # Errors
+/// When the disk fails.
+pub fn sparse_records(
+    store: &Store,
+    locations: &[(PhysicalOffset, usize)],
+) -> Result<Vec<Option<Bytes>>, StoreError> {
+    store.reader().sparse_records(locations)
+}
+
 /// For how many more bytes of the log the disk had room when it was last looked at.
 #[must_use]
 pub fn room(store: &Store) -> i64 {
@@ -195,4 +208,24 @@ pub fn room_below_watermark(store: &Store) -> Option<u64> {
 #[must_use]
 pub fn disk_warning(store: &Store) -> Option<String> {
     store.cleaner().warning()
+}
+
+/// Lets the store's reader reach into an archive. Only the first call counts.
+pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
+    store.reader().archive.get_or_init(|| archive);
+}
+
+/// Whether a topic was deleted after a log offset. [`Store::is_deleted`] also holds for messages that the archive has replaced.
+#[must_use]
+pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
+    let archive = store.reader().archive.get();
+    store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
+}
+
+impl<'a> Seam<'a> {
+    /// Of a queue, which need not exist.
+    #[must_use]
+    pub fn of(store: &'a Store, topic: &'a str, queue_id: i32) -> Self {
+        store.reader().seam(topic, queue_id)
+    }
 }

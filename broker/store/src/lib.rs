@@ -6,36 +6,49 @@
 //! (the files of the log) and `recovery` (what is valid after a crash). `README.md` of this crate has the layout of
 //! every file.
 //!
+//! The modules form layers. The table lists the main modules from the top down, and a module imports only those below it.
+//! `tests/layers.rs` has the complete order, and enforces it.
+//!
 //! | module | what |
 //! |---|---|
+//! | **Maintenance** | |
+//! | `verify` | reads a store without changing it, for tools |
+//! | `scrub` | checks the whole log slowly, and compares queues and index with it |
+//! | `repair` | damage that waits for a copy from another member of the broker set |
+//! | `mend` | writes sound bytes over a damaged part |
+//! | `backup` | describes a store for a backup, and writes a restored store |
+//! | `numbering` | the next offsets of queues, for the journal |
+//! | **Store** | |
 //! | `store` | the whole store: log, queues, index and their threads |
+//! | **Services** | |
+//! | `retention` | deletes old files; full disks |
+//! | `dispatch` | the threads that fill queues and index from the log |
+//! | `read` | reads messages by queue offset, by offset in the log, by key, by time |
+//! | `log_check` | verifies the checksums of a range of the open log |
+//! | **Log** | |
 //! | `log_store` | the log of an open store: opening, appending, flushing, closing |
+//! | `recovery` | finds the valid part of the log after a stop, and cuts the rest |
+//! | `epochs` | the replication state of a store |
+//! | `flush` | syncs the log to disk |
 //! | `append` | appends messages to the log |
 //! | `commit_log` | the files of the log, and reading them |
-//! | `flush`, `checkpoint` | writes the log to disk, and records what is there |
-//! | `gate` | whether messages are accepted |
+//! | **Queues and index** | |
+//! | `index` | hash files that find messages by key |
+//! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
+//! | **Files** | |
 //! | `damage` | damaged parts of the log, which are never served |
-//! | `mend` | writes sound bytes over a damaged part |
-//! | `repair` | damage that waits for a copy from another member of the broker set |
+//! | `checkpoint` | records how far log, queues and index are on disk |
 //! | `small_file` | reads and replaces the small files in the root folder |
-//! | `numbering` | the next offsets of queues, for the journal |
-//! | `epochs` | the replication state of a store |
+//! | `io` | the disk: the real one, and a simulated one whose power can be cut |
+//! | `region` | files mapped into memory; this and `heap` have all `unsafe` code |
+//! | **Basics** | |
+//! | `gate` | whether messages are accepted |
+//! | `dispatch_record` | the data of a record that consume queues and index need |
+//! | `delay_level` | when delayed messages are due |
+//! | `signal`, `clock`, `counters` | waking threads, time, statistics |
 //! | `config` | all limits and paths, with their RocketMQ keys |
 //! | `error` | why the store did not open, and why a message was refused |
 //! | `offset` | `PhysicalOffset`, `QueueOffset` |
-//! | `delay_level` | when delayed messages are due |
-//! | `dispatch_record` | the data of a record that consume queues and index need |
-//! | `dispatch` | the threads that fill queues and index from the log |
-//! | `read` | reads messages by queue offset, by offset in the log, by key, by time |
-//! | `scrub` | checks the whole log slowly, and compares queues and index with it |
-//! | `retention` | deletes old files; full disks |
-//! | `io` | the disk: the real one, and a simulated one whose power can be cut |
-//! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
-//! | `index` | hash files that find messages by key |
-//! | `region` | files mapped into memory; this and `heap` have all `unsafe` code |
-//! | `signal`, `clock`, `counters` | waking threads, time, statistics |
-//! | `recovery` | finds the valid part of the log after a stop, and cuts the rest |
-//! | `verify` | reads a store without changing it, for tools |
 //!
 //! Not here: the network protocol, permissions of topics, and the services for delayed messages and transactions (the
 //! broker crate).
@@ -84,6 +97,7 @@ pub mod index;
 pub mod internal;
 #[doc(hidden)]
 pub mod io;
+mod log_check;
 #[doc(hidden)]
 pub mod log_store;
 mod mend;
@@ -95,6 +109,7 @@ mod prefetch;
 #[doc(hidden)]
 pub mod read;
 mod recent_records;
+mod record_location;
 #[doc(hidden)]
 pub mod recovery;
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 pub(crate) mod cut;
 mod findings;
 mod open;
+pub(crate) mod unfinished_restore;
 
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
 use crate::checkpoint::Checkpoint;
@@ -23,32 +22,8 @@ use crate::recovery::last_run::mark_running;
 use crate::sizes::with_sizes_of_files;
 use crate::store::Store;
 
-/// The `preparedTransactionOffset` of the journal's records. It tells them even if their topic is damaged.
-const JOURNAL_MARK: i64 = -1;
 /// So many bytes of a damaged part are searched for the journal's topic.
 const SEARCHED: i64 = 16 << 20;
-
-/// What the files said before a start recovered them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LastStop {
-    /// The log was on disk up to here.
-    pub(crate) flushed: i64,
-    /// The last record in the journal's queue.
-    pub(crate) journal_end: Option<Range<i64>>,
-    /// The last record of the journal that was written completely and cannot be read as one.
-    pub(crate) unreadable: Option<Range<i64>>,
-}
-
-impl LastStop {
-    /// Recovery has found a record.
-    pub(crate) fn see(&mut self, record: &RecordRef<'_>, is_whole: bool) {
-        let is_marked = record.prepared_transaction_offset() == JOURNAL_MARK;
-        if is_marked && (!is_whole || record.topic() != JOURNAL_TOPIC) {
-            let at = record.physical_offset();
-            self.unreadable = Some(at..at + record.size() as i64);
-        }
-    }
-}
 
 /// The place of the last record of the journal that was on disk and is now damaged or cut off. No later record points to it.
 #[must_use]

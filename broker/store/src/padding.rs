@@ -7,7 +7,11 @@ use std::time::{Duration, Instant};
 use minimq_protocol::crc::BodyHash;
 use minimq_protocol::sys_flag::message::TRANSACTION_ROLLBACK;
 
-use crate::{AppendMessage, Appended, Author, PhysicalOffset, Store, StoreError};
+use crate::append::message::AppendMessage;
+use crate::append::{Appended, Author};
+use crate::error::StoreError;
+use crate::offset::PhysicalOffset;
+use crate::store::Store;
 
 /// The topic of the records that only take up room.
 pub const PADDING_TOPIC: &str = "rmq_sys_PADDING";

@@ -7,14 +7,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use minimq_protocol::hash::tags_code;
-use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::{RecordFields, RecordRef};
 use minimq_protocol::name::TIMER_TOPIC;
 use minimq_protocol::properties::Properties;
 use minimq_protocol::properties::joined_len;
 use minimq_protocol::timer::stored_due_ms;
 use parking_lot::Mutex;
 
-use crate::append::message::AppendMessage;
 use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchRecord, Marks};
 use crate::offset::{PhysicalOffset, QueueOffset};
@@ -52,15 +51,7 @@ pub(crate) struct Digest {
 
 impl Digest {
     /// Reads the properties of a message, which must be UTF-8. `None` if queues also need other data (schedule topic).
-    pub(crate) fn of(message: &AppendMessage<'_>) -> Option<Self> {
-        Self::of_parts(
-            message.topic,
-            message.properties,
-            message.appended_properties,
-        )
-    }
-
-    fn of_parts(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
+    pub(crate) fn of(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
         if topic == SCHEDULE_TOPIC {
             return None;
         }
@@ -111,27 +102,20 @@ pub(crate) struct RecentRecord {
 }
 
 impl RecentRecord {
-    /// For a message whose record of `size` bytes was written at `physical_offset`. `None` if it is too long for a
+    /// For a message whose record of `size` bytes was written with these fields. `None` if it is too long for a
     /// record.
-    pub(crate) fn of(
-        message: &AppendMessage<'_>,
-        digest: Digest,
-        (physical_offset, size): (i64, usize),
-        queue_offset: i64,
-        store_timestamp: i64,
-    ) -> Option<Self> {
-        let fields = message.fields(0);
-        let properties = joined_len(message.properties, message.appended_properties);
+    pub(crate) fn of(fields: &RecordFields<'_>, digest: Digest, size: usize) -> Option<Self> {
+        let properties = joined_len(fields.properties, fields.appended_properties);
         Some(Self {
-            physical_offset,
-            store_timestamp,
-            queue_offset,
-            prepared_transaction_offset: message.prepared_transaction_offset,
+            physical_offset: fields.physical_offset,
+            store_timestamp: fields.store_timestamp,
+            queue_offset: fields.queue_offset,
+            prepared_transaction_offset: fields.prepared_transaction_offset,
             digest,
             size: i32::try_from(size).ok()?,
-            queue_id: message.queue_id,
+            queue_id: fields.queue_id,
             sys_flag: fields.written_sys_flag(),
-            topic_len: u16::try_from(message.topic.len()).ok()?,
+            topic_len: u16::try_from(fields.topic.len()).ok()?,
             properties_len: u16::try_from(properties).ok()?,
             seal_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
         })
@@ -145,7 +129,7 @@ impl RecentRecord {
             store_timestamp: record.store_timestamp(),
             queue_offset: record.queue_offset(),
             prepared_transaction_offset: record.prepared_transaction_offset(),
-            digest: Digest::of_parts(topic, properties, &[])?,
+            digest: Digest::of(topic, properties, &[])?,
             size: i32::try_from(record.size()).ok()?,
             queue_id: record.queue_id(),
             sys_flag: record.sys_flag(),
@@ -305,8 +289,8 @@ mod tests {
     use super::*;
     use crate::delay_level::DelayLevels;
 
-    fn message<'a>(topic: &'a str, own: &'a str, appended: &'a str) -> AppendMessage<'a> {
-        AppendMessage {
+    fn message<'a>(topic: &'a str, own: &'a str, appended: &'a str) -> RecordFields<'a> {
+        RecordFields {
             topic,
             queue_id: 3,
             flag: 0,
@@ -319,28 +303,35 @@ mod tests {
             body: b"body",
             properties: own.as_bytes(),
             appended_properties: appended.as_bytes(),
-            joins_previous: false,
+            body_crc: 0,
+            physical_offset: 0,
+            queue_offset: 9,
+            store_timestamp: 1234,
         }
     }
 
     /// Returns a message's record at log offset `at`, and what is remembered of it.
-    fn written(message: &AppendMessage<'_>, at: i64) -> (Vec<u8>, Option<RecentRecord>) {
-        let mut fields = message.fields(0);
-        (
-            fields.physical_offset,
-            fields.queue_offset,
-            fields.store_timestamp,
-        ) = (at, 9, 1234);
+    fn written(message: &RecordFields<'_>, at: i64) -> (Vec<u8>, Option<RecentRecord>) {
+        let fields = RecordFields {
+            physical_offset: at,
+            ..*message
+        };
         let bytes = fields.encode().unwrap();
-        let recent = Digest::of(message)
-            .and_then(|digest| RecentRecord::of(message, digest, (at, bytes.len()), 9, 1234));
+        let recent = Digest::of(fields.topic, fields.properties, fields.appended_properties)
+            .and_then(|digest| RecentRecord::of(&fields, digest, bytes.len()));
         (bytes.into(), recent)
     }
 
     fn records(places: impl IntoIterator<Item = i64>) -> Vec<RecentRecord> {
         let message = message("T", "", "");
-        let digest = Digest::of(&message).unwrap();
-        let record = |at| RecentRecord::of(&message, digest, (at, 100), 0, 0).unwrap();
+        let digest = Digest::of(message.topic, b"", b"").unwrap();
+        let record = |physical_offset| {
+            let fields = RecordFields {
+                physical_offset,
+                ..message
+            };
+            RecentRecord::of(&fields, digest, 100).unwrap()
+        };
         places.into_iter().map(record).collect()
     }
 

@@ -15,9 +15,9 @@ use std::time::Duration;
 use minimq_protocol::name;
 use parking_lot::Mutex;
 
-use crate::append::Appended;
 use crate::append::message::{AppendMessage, AppendOutcome};
 use crate::append::queue_offsets::QueueOffsets;
+use crate::append::{Appended, Author};
 use crate::clock::StoreClock;
 use crate::commit_log::CommitLog;
 use crate::commit_log::scanner::LogScanner;
@@ -28,13 +28,13 @@ use crate::delay_level::DelayLevels;
 use crate::dispatch::checkpointer::Checkpointer;
 use crate::dispatch::derived::DerivedData;
 use crate::dispatch::indexer::Indexer;
+use crate::dispatch::last_stop::LastStop;
 use crate::dispatch::{DispatchListener, Dispatcher, FilterBits};
 use crate::error::StoreError;
 use crate::flush::FlushWaiter;
 use crate::index::Index;
 use crate::io::{Disk, RealDisk};
 use crate::log_store::LogStore;
-use crate::mend::LastStop;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::read::rebuild::LIGHT_QUEUE;
 use crate::read::{QueryResult, Reader};
@@ -263,7 +263,8 @@ impl Store {
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) -> Appended {
-        self.log_store.append(messages, outcomes)
+        self.log_store
+            .append_as(Author::Producer, messages, outcomes)
     }
 
     /// Call it after [`LogStore::append_untold`]. Dispatches what was appended on this thread if it is little
@@ -281,7 +282,8 @@ impl Store {
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) {
-        self.log_store.append_blocking(messages, outcomes);
+        self.log_store
+            .append_blocking_as(Author::Producer, messages, outcomes);
     }
 
     /// See [`LogStore::wait_flushed`].

@@ -7,6 +7,7 @@ mod fuzz_corpus;
 mod golden_log;
 mod golden_store;
 mod kill;
+mod layers;
 mod layout;
 mod log;
 mod no_allocation;

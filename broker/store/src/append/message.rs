@@ -113,7 +113,11 @@ impl AppendMessage<'_> {
                     len: len + seal_len,
                     seal_len,
                     body_hash: BodyHash::of(self.body),
-                    digest: Digest::of(&message),
+                    digest: Digest::of(
+                        message.topic,
+                        message.properties,
+                        message.appended_properties,
+                    ),
                     cleaned,
                     refused: None,
                 }

@@ -14,6 +14,8 @@ mod current;
 pub mod message;
 pub(crate) mod queue_offsets;
 mod replica;
+#[cfg(test)]
+mod tests;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -415,10 +417,11 @@ impl Appender {
                 "{written:?}"
             );
             current.writer.advance(prepared.len);
-            records.extend(prepared.digest.and_then(|digest| {
-                let place = (physical_offset, prepared.len);
-                RecentRecord::of(message, digest, place, queue_offset, now)
-            }));
+            records.extend(
+                prepared
+                    .digest
+                    .and_then(|digest| RecentRecord::of(&fields, digest, prepared.len)),
+            );
             *next += i64::from(in_queue);
             outcomes.push(Ok(AppendResult {
                 physical_offset: PhysicalOffset(physical_offset),

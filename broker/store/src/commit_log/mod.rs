@@ -7,6 +7,7 @@
 //! | `descriptor` | whether that file is open |
 //! | `folders` | which folder holds which file; reading them in |
 //! | [`scanner`] | records one after the other, for dispatch and recovery |
+//! | `sound` | finds the sound records beside damage |
 //! | `preallocator` | files and pages made ready before they are needed |
 //!
 //! Three offsets describe it: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up to
@@ -17,6 +18,7 @@ pub(crate) mod file;
 pub(crate) mod folders;
 pub(crate) mod preallocator;
 pub mod scanner;
+pub(crate) mod sound;
 
 use std::io;
 use std::path::PathBuf;

@@ -424,7 +424,7 @@ impl Preallocator {
 
     /// Prepares one step of pages. Returns false if there is nothing to do. Pages of the current file come first,
     /// because appends need them sooner.
-    fn work_once(&self, ahead: i64) -> Result<bool, Refusal> {
+    pub(crate) fn work_once(&self, ahead: i64) -> Result<bool, Refusal> {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
@@ -486,7 +486,7 @@ impl Preallocator {
         }
     }
 
-    fn make_spare(&self, base: i64) -> Result<(), StoreError> {
+    pub(crate) fn make_spare(&self, base: i64) -> Result<(), StoreError> {
         self.limit_unsynced_files(base);
         let size = self.log.file_size();
         let made = match self.log.folders.for_new(&*self.log.disk, base, size) {
@@ -625,4 +625,4 @@ pub(crate) fn refusal_of(error: StoreError) -> Refusal {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -40,7 +40,7 @@ impl ConsumeQueue {
     }
 
     /// The offset after the last message below `floor`.
-    pub(super) fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
+    pub(crate) fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
         Ok(self
             .search_from(self.min_offset(), floor)?
             .max(self.min_offset()))

@@ -24,7 +24,6 @@ use crate::error::StoreError;
 
 mod by_time;
 mod correct;
-pub(crate) mod cursor;
 mod deletions;
 pub mod entry;
 pub mod ext;

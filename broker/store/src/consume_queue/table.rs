@@ -22,7 +22,7 @@ use crate::config::StoreConfig;
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::recovery::RecordPlace;
+use crate::record_location::RecordPlace;
 
 /// Up to this many files are synced one by one. If there are more, the whole file system is synced, which takes one
 /// journal commit instead of one for each file.

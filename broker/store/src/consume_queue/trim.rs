@@ -16,7 +16,7 @@ use super::queue::{ConsumeQueue, ENTRY, Writer};
 use super::usage::RecordSizes;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
-use crate::recovery::RecordPlace;
+use crate::record_location::RecordPlace;
 
 /// Recovery starts to search in this many files from the end.
 const RECOVERED_FILES: usize = 3;

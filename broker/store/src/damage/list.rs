@@ -13,10 +13,10 @@ use parking_lot::{Mutex, RwLock};
 
 use super::DamagedRange;
 use super::files::Stored;
+use super::report::RecoveryReport;
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::recovery::RecoveryReport;
 
 /// At most so many reports are kept. Readers that wait report the other places again.
 const MOST_REPORTS: usize = 1024;

@@ -2,6 +2,7 @@
 
 pub(crate) mod files;
 pub(crate) mod list;
+pub(crate) mod report;
 
 use std::ops::Range;
 

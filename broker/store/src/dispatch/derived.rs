@@ -8,12 +8,12 @@ use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::dispatcher::{RecentQueues, enter};
+use super::last_stop::LastStop;
 use crate::checkpoint::CheckpointContent;
 use crate::consume_queue::{ConsumeQueues, Deletions, WhenFull};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::mend::LastStop;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecordPlace};
 

@@ -7,6 +7,7 @@
 //! | [`indexer`] | the thread that fills the index |
 //! | `checkpointer` | the thread that writes queues and index to disk, and then the checkpoint |
 //! | [`derived`] | fills queues and index during recovery |
+//! | `last_stop` | where the log and the journal ended before recovery |
 //!
 //! Positions: `indexed ≤ dispatched ≤ CommitLog::dispatch_limit ≤ published`. This is asserted in `Dispatcher::advance`
 //! and `Indexer::run`.
@@ -16,5 +17,6 @@ pub mod derived;
 pub mod dispatcher;
 mod follower;
 pub mod indexer;
+pub(crate) mod last_stop;
 
 pub use dispatcher::{DispatchListener, Dispatched, Dispatcher, FilterBits};

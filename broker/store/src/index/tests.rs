@@ -13,6 +13,7 @@ use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::golden::{GoldenStore, rows};
 use crate::io::{RealDisk, SimulatedDisk};
+use crate::offset::{PhysicalOffset, QueueOffset};
 
 fn levels() -> DelayLevels {
     DelayLevels::parse("1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h").unwrap()
@@ -282,11 +283,11 @@ fn keys_are_separated_by_spaces() {
     let mut record = DispatchRecord {
         topic: "t",
         queue_id: 0,
-        physical_offset: crate::PhysicalOffset(70),
+        physical_offset: PhysicalOffset(70),
         size: 100,
         tags_code: 0,
         store_timestamp: 5_000_000,
-        queue_offset: crate::QueueOffset(0),
+        queue_offset: QueueOffset(0),
         keys: " lead o1 o2  o3 中文",
         uniq_key: Some("u"),
         sys_flag: 0,
@@ -307,7 +308,7 @@ fn keys_are_separated_by_spaces() {
     for key in ["", "o1 o2", "x"] {
         assert_eq!(query(key), [0; 0], "{key}");
     }
-    record.physical_offset = crate::PhysicalOffset(170);
+    record.physical_offset = PhysicalOffset(170);
     record.sys_flag = 0xC;
     index.put(&record).unwrap();
     assert_eq!(query("u"), [70], "a rolled-back record is not indexed");

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::findings::{has_replicas, note_findings, note_lost_start};
+use super::unfinished_restore::check_finished;
 use super::{LogStore, cut};
 use crate::append::Appender;
 use crate::checkpoint::{Checkpoint, CheckpointContent, CheckpointFile};
@@ -61,7 +62,7 @@ pub(super) fn open(
 ) -> Result<LogStore, StoreError> {
     config.check()?;
     let delay_levels = DelayLevels::of_setting(&config.message_delay_level)?;
-    crate::backup::check_finished(&*disk, &config.store_path_root_dir)?;
+    check_finished(&*disk, &config.store_path_root_dir)?;
     let lock = lock(&*disk, &config.store_path_root_dir)?;
     let recovered = recover(config, &disk, &delay_levels, derived, progress)?;
     log_report(&recovered.scanned.report);

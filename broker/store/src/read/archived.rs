@@ -4,7 +4,6 @@
 
 use std::fmt::Debug;
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_protocol::hash::tags_code;
@@ -14,8 +13,7 @@ use super::get::MAX_SCANNED;
 use super::{GetRequest, GetResult, GetStatus, MessageFilter, Reader};
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
-use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::store::Store;
+use crate::offset::QueueOffset;
 
 /// A message in the archive.
 #[derive(Debug)]
@@ -72,18 +70,6 @@ pub trait Archive: Debug + Send + Sync {
     ) -> Result<Option<i64>, StoreError>;
 }
 
-/// Lets the store's reader reach into an archive. Only the first call counts.
-pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
-    store.reader().archive.get_or_init(|| archive);
-}
-
-/// Whether a topic was deleted after a log offset. [`Store::is_deleted`] also holds for messages that the archive has replaced.
-#[must_use]
-pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
-    let archive = store.reader().archive.get();
-    store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
-}
-
 /// One queue, for callers that must tell its local part from its archived part.
 #[derive(Clone, Copy, Debug)]
 pub struct Seam<'a> {
@@ -93,7 +79,7 @@ pub struct Seam<'a> {
 }
 
 impl Reader {
-    pub(super) fn seam<'a>(&'a self, topic: &'a str, queue_id: i32) -> Seam<'a> {
+    pub(crate) fn seam<'a>(&'a self, topic: &'a str, queue_id: i32) -> Seam<'a> {
         Seam {
             reader: self,
             topic,
@@ -103,12 +89,6 @@ impl Reader {
 }
 
 impl<'a> Seam<'a> {
-    /// Of a queue, which need not exist.
-    #[must_use]
-    pub fn of(store: &'a Store, topic: &'a str, queue_id: i32) -> Self {
-        store.reader().seam(topic, queue_id)
-    }
-
     /// The offsets that the archive has, if any. The log may still have some of them.
     #[must_use]
     pub fn archived(self) -> Option<Range<i64>> {

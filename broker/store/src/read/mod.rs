@@ -7,6 +7,7 @@
 //! | `record` | a record of the log, from memory or from disk |
 //! | `rebuild` | entries that are compared with their records, and rebuilt from the log if they disagree |
 //! | `sparse` | scattered records, without the blocks around them |
+//! | `cursor` | iterates over the entries of a queue |
 //! | `query` | messages by key |
 //! | `blocks` | blocks of the log that were read last |
 //! | `pool` | buffers for bytes read from disk |
@@ -16,12 +17,13 @@
 
 pub(crate) mod archived;
 mod blocks;
+pub(crate) mod cursor;
 pub mod get;
 mod pool;
 mod query;
 pub(crate) mod rebuild;
 mod record;
-pub(crate) mod sparse;
+mod sparse;
 
 use std::sync::{Arc, OnceLock};
 
@@ -57,7 +59,7 @@ pub struct Reader {
     pool: Arc<BufferPool>,
     blocks: RecentBlocks,
     limits: RwLock<Limits>,
-    archive: OnceLock<Arc<dyn archived::Archive>>,
+    pub(crate) archive: OnceLock<Arc<dyn archived::Archive>>,
 }
 
 /// Limits for the result of one call.

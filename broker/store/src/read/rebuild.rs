@@ -23,8 +23,8 @@ use crate::counters::add;
 use crate::damage::list::DamageState;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
+use crate::log_check::check_records;
 use crate::offset::PhysicalOffset;
-use crate::repair::check::check_records;
 
 /// Names of RocketMQ's light queues start with this. Their entries name records of other topics.
 pub(crate) const LIGHT_QUEUE: &str = "%LMQ%";

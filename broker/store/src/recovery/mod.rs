@@ -29,18 +29,18 @@ pub(crate) mod last_run;
 pub(crate) mod scan;
 pub(crate) mod tail;
 
-use std::path::PathBuf;
+use std::ops::Range;
 use std::time::Duration;
 
 use minimq_protocol::message::RecordRef;
 
 use crate::checkpoint::CheckpointContent;
-use crate::damage::DamagedRange;
-use std::ops::Range;
-
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::{PhysicalOffset, QueueOffset};
+
+pub use crate::damage::report::{Cut, RecoveryReport};
+pub use crate::record_location::RecordPlace;
 
 /// Progress of recovery, for a progress bar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,51 +71,6 @@ impl RecoveryProgress {
         let nanos = self.elapsed.as_nanos().max(1);
         u64::try_from(u128::from(self.scanned) * 1_000_000_000 / nanos).unwrap_or(u64::MAX)
     }
-}
-
-/// Result of recovery.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecoveryReport {
-    /// Whether the last stop was clean (no `abort` file).
-    pub clean: bool,
-    /// The first byte that was read.
-    pub scanned_from: PhysicalOffset,
-    /// The end of the log after recovery.
-    pub end: PhysicalOffset,
-    /// The log is known to have been on disk up to here.
-    pub durable: PhysicalOffset,
-    /// Number of whole records found.
-    pub records: u64,
-    /// Damaged parts of the log before its end.
-    pub damaged: Vec<DamagedRange>,
-    /// What was cut off the end, if anything.
-    pub cut: Option<Cut>,
-    /// Files that were too short and were extended with zeros.
-    pub extended: Vec<PathBuf>,
-    /// Files after the end that were deleted.
-    pub deleted: Vec<PathBuf>,
-    /// How long it took.
-    pub elapsed: Duration,
-}
-
-/// What was cut off the end of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
-    /// The new end of the log.
-    pub at: PhysicalOffset,
-    /// Records that were cut although their heads are valid.
-    pub records: Vec<DamagedRange>,
-    /// Why the log ends here.
-    pub reason: String,
-}
-
-/// Position of a record according to a queue entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecordPlace {
-    /// Its first byte.
-    pub at: PhysicalOffset,
-    /// Its length.
-    pub size: i32,
 }
 
 /// Data that is derived from the log, namely consume queues and index, as seen by recovery. It is loaded and recovered

@@ -14,6 +14,7 @@ use crate::append::queue_offsets::{QueueOffsets, has_number};
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::{LogScanner, Step};
+use crate::commit_log::sound::Search;
 use crate::config::StoreConfig;
 use crate::damage::list::{DamageState, DamagedPart};
 use crate::damage::{DamagedRange, DamagedRecord};
@@ -21,7 +22,6 @@ use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
-use crate::repair::sound::Search;
 
 /// The last files of the log, which are scanned unless the checkpoint vouches for them.
 const LAST_FILES: usize = 3;

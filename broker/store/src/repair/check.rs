@@ -5,22 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_protocol::message::{RecordRef, VerifyBody};
+use minimq_protocol::message::RecordRef;
 
-use super::sound::Search;
 use crate::commit_log::CommitLog;
-use crate::commit_log::file::{LogFile, ReadFrom};
-use crate::commit_log::scanner::{LONGEST_RECORD, LogScanner, Step};
-use crate::consume_queue::ConsumeQueues;
+use crate::commit_log::file::ReadFrom;
+use crate::commit_log::scanner::LONGEST_RECORD;
+use crate::commit_log::sound::Search;
 use crate::damage::list::{DamageState, DamagedPart};
-use crate::damage::{DamageList, DamagedRange, DamagedRecord};
 use crate::error::StoreError;
+use crate::log_check::{check_records, for_reading};
 use crate::mend::Patch;
-use crate::offset::PhysicalOffset;
 use crate::store::Store;
 
-/// Checks the records that begin in a range, whose start must be that of a record. Calls `visit` for the sound ones, and lists the
-/// damage. Returns the start of the first record that it has not checked.
+/// Runs [`check_records`] on the log of `store`.
 pub(crate) fn check_log(
     store: &Store,
     range: Range<i64>,
@@ -34,67 +31,6 @@ pub(crate) fn check_log(
         range,
         read_from,
         visit,
-    )
-}
-
-/// As [`check_log`], for a part of the store.
-pub(crate) fn check_records(
-    log: &CommitLog,
-    damage: &DamageList,
-    queues: &ConsumeQueues,
-    range: Range<i64>,
-    read_from: ReadFrom,
-    visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
-) -> Result<i64, StoreError> {
-    let end = log.max_offset().get();
-    let files = for_reading(&log.files_in(range.start, end), read_from);
-    let from = range.start.max(log.min_offset().get());
-    let mut scanner = LogScanner::over_files(Arc::clone(&files), from, VerifyBody::Crc);
-    while scanner.position() < range.end.min(end) {
-        let at = scanner.position();
-        if let Some(listed) = damage.part_at(PhysicalOffset(at)) {
-            scanner.seek(listed.place().end);
-            continue;
-        }
-        let (size, record, reason) = match scanner.step(end)? {
-            Step::Record(record) => {
-                visit(&record)?;
-                continue;
-            }
-            Step::EndOfFile => continue,
-            Step::CaughtUp => (None, None, "a file of the log is missing".into()),
-            Step::Damaged {
-                size,
-                record,
-                reason,
-            } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
-            Step::Nothing { reason, .. } => (None, None, reason),
-        };
-        let queued_in = |range| queues.record_starts(&range);
-        let to = match size {
-            Some(size) => at + size as i64,
-            None => Search::new(&files)
-                .end_of_hole(at, end, |_| true, queued_in)?
-                .unwrap_or(end),
-        };
-        tracing::error!(from = at, to, reason, "damaged part of the commit log");
-        let found = DamagedRange {
-            record,
-            ..DamagedRange::without_record(at..to, reason)
-        };
-        damage.add(found, DamageState::Waiting);
-        // The list ends the new part where an older one begins, so the check has to go on behind that.
-        scanner.seek(at);
-    }
-    Ok(scanner.position())
-}
-
-fn for_reading(files: &[Arc<LogFile>], read_from: ReadFrom) -> Arc<Vec<Arc<LogFile>>> {
-    Arc::new(
-        files
-            .iter()
-            .map(|file| Arc::new(file.for_reading(read_from)))
-            .collect(),
     )
 }
 

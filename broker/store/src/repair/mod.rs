@@ -4,8 +4,6 @@
 //! |---|---|
 //! | `check` | checks the log of an open store, and repairs it or gives a part up |
 //! | `end` | a doubtful end of the log, and the epoch of a repaired end |
-//! | `sound` | finds the sound records beside damage |
 
 pub(crate) mod check;
 pub(crate) mod end;
-pub(crate) mod sound;

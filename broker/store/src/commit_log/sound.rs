@@ -8,12 +8,12 @@ use minimq_protocol::message::{
     VerifyBody,
 };
 
-use crate::commit_log::CommitLog;
-use crate::commit_log::file::LogFile;
-use crate::commit_log::scanner::{LONGEST_RECORD, LogScanner, Step, judge};
+use super::CommitLog;
+use super::file::LogFile;
+use super::scanner::{LONGEST_RECORD, LogScanner, Step, judge};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
-use crate::recovery::RecordPlace;
+use crate::record_location::RecordPlace;
 
 /// So many bytes are searched at once for the next sound record.
 const SEARCHED: usize = 1 << 16;
@@ -120,7 +120,7 @@ impl Search {
     }
 
     /// Where the sound records from the start of a range on break off, unless they reach its end or that of their file.
-    pub(super) fn break_of_chain(&mut self, range: Range<i64>) -> Result<Option<i64>, StoreError> {
+    pub(crate) fn break_of_chain(&mut self, range: Range<i64>) -> Result<Option<i64>, StoreError> {
         self.scanner.seek(range.start);
         while self.scanner.position() < range.end {
             let at = self.scanner.position();

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{ConsumeQueue, QueueEntry};
+use super::Reader;
+use crate::consume_queue::{ConsumeQueue, QueueEntry};
 use crate::error::StoreError;
-use crate::read::Reader;
 
 /// Entries of one read. A topic may have thousands of queues, each with a cursor.
 const ENTRIES_A_READ: i64 = 128;

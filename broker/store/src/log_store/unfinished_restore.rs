@@ -1,0 +1,22 @@
+//! Keeps a store from opening while its restore from a backup is incomplete.
+
+use std::io;
+use std::path::Path;
+
+use crate::error::StoreError;
+use crate::io::Disk;
+
+/// The folder of the log while a store is being restored.
+pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
+
+/// Refuses the store of a restore that has broken off. It would open as an empty one.
+pub(super) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+    match disk.exists(&root.join(UNFINISHED_LOG)) {
+        true => Err(StoreError::io(
+            root,
+            "open",
+            io::Error::other("`mqadmin restore` has not finished this store: run it again"),
+        )),
+        false => Ok(()),
+    }
+}
