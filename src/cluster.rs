@@ -3,130 +3,27 @@
 mod broker_keys;
 mod catalog;
 mod control;
-pub(crate) mod name_servers;
 mod roles;
-pub(crate) mod security;
 mod slot;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use minimq_common::config::{ConfigError, Sources};
+use minimq_common::config::Sources;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::data::{Data, DataError, DataFolder, LOG_FILE_SIZE};
-use crate::filter_servers;
+use crate::data::{Data, DataFolder, LOG_FILE_SIZE};
+use crate::defaults::broker_name;
+use crate::error::ClusterError;
+use crate::key_values::Settings;
+use crate::ports::Ports;
+use crate::security::{self, Security};
+use crate::{filter_servers, name_servers};
 use control::Order;
-use security::{Security, Settings};
 
 pub(crate) use catalog::CatalogMode;
 pub use control::{Role, RoleError};
-pub(crate) use roles::{DRAIN, broker_name};
-
-/// The address by which roles on this machine reach each other.
-pub(crate) fn inside(host: IpAddr) -> IpAddr {
-    match host.is_unspecified() {
-        true => Ipv4Addr::LOCALHOST.into(),
-        false => host,
-    }
-}
-
-/// Which ports a cluster listens on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ports {
-    /// 9876 for the name server, 10911, 10921, … for the brokers, 8081 for the proxy.
-    Usual,
-    /// This port for the name server; the brokers use the ports 10, 20, … above it, and the proxy the port 4 above it.
-    From(u16),
-    /// Free ports that the system chooses.
-    Free,
-}
-
-impl Ports {
-    fn name_server(self, index: usize) -> u16 {
-        // The port above the first one is the console's.
-        let step = match index {
-            0 => 0,
-            index => u16::try_from(index + 1).unwrap_or(u16::MAX),
-        };
-        match self {
-            Self::Usual => 9876u16.saturating_add(step),
-            Self::From(base) => base.saturating_add(step),
-            Self::Free => 0,
-        }
-    }
-
-    pub(crate) fn broker(self, index: usize) -> u16 {
-        let step = u16::try_from(index).unwrap_or(u16::MAX).saturating_mul(10);
-        match self {
-            Self::Usual => 10_911u16.saturating_add(step),
-            Self::From(base) => base.saturating_add(10).saturating_add(step),
-            Self::Free => 0,
-        }
-    }
-
-    pub(crate) fn proxy(self) -> u16 {
-        match self {
-            Self::Usual => 8081,
-            Self::From(base) => base.saturating_add(4),
-            Self::Free => 0,
-        }
-    }
-
-    /// A node's filter server. Those of a whole cluster take free ports.
-    pub(crate) fn filter_server(self) -> u16 {
-        self.broker(0).saturating_add(9)
-    }
-
-    pub(crate) fn filter_server_metrics(self) -> u16 {
-        self.metrics(None).saturating_add(1)
-    }
-
-    /// The metrics port, if metrics are enabled: 5558 for the name server, 5557, 5567, … for the brokers.
-    pub(crate) fn metrics(self, broker: Option<usize>) -> u16 {
-        let step = u16::try_from(broker.unwrap_or(0)).unwrap_or(u16::MAX);
-        let step = step.saturating_mul(10);
-        match (self, broker) {
-            (Self::Usual, None) => 5558,
-            (Self::Usual, Some(_)) => 5557u16.saturating_add(step),
-            (Self::From(base), None) => base.saturating_add(5),
-            (Self::From(base), Some(_)) => base.saturating_add(15).saturating_add(step),
-            (Self::Free, _) => 0,
-        }
-    }
-}
-
-/// Why a cluster did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
-    /// The data folder cannot be used.
-    #[error(transparent)]
-    Data(#[from] DataError),
-    /// A configuration key or value is invalid.
-    #[error("{0}")]
-    Config(#[from] ConfigError),
-    /// A name server did not start, or the [catalog](ClusterBuilder::catalog) could not be set up.
-    #[error("the name server does not start: {0}")]
-    NameServer(#[from] minimq_namesrv::StartError),
-    /// A broker did not start.
-    #[error("broker {name} does not start: {source}")]
-    Broker {
-        /// Its name.
-        name: String,
-        /// The reason.
-        source: minimq_broker::StartError,
-    },
-    /// A filter server did not start.
-    #[error("the filter server does not start: {0}")]
-    FilterServer(#[from] filter_servers::StartError),
-    /// The system could not create a thread.
-    #[error("cannot start threads: {0}")]
-    Threads(std::io::Error),
-    /// The cluster's thread ended unexpectedly during the start.
-    #[error("the cluster ended while starting")]
-    Ended,
-}
 
 /// The settings of a cluster. [`Cluster::builder`] creates them.
 #[derive(Debug, Clone)]

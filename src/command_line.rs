@@ -15,10 +15,14 @@ use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
 use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
-use crate::cluster::CatalogMode;
-use crate::cluster::security::Security;
+use crate::cluster::{CatalogMode, Cluster, ClusterBuilder};
+use crate::console::start_console;
+use crate::data::Data;
+use crate::key_values::key_and_value;
 use crate::node::{self, NodeCommand};
-use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, probe, proxy};
+use crate::ports::Ports;
+use crate::security::Security;
+use crate::{demo, filter_servers, probe, proxy};
 
 /// The brokers' ports follow the name server's, so `--port` must leave room for them.
 const HIGHEST_PORT: i64 = u16::MAX as i64 - 10 * MOST_BROKERS;
@@ -263,14 +267,6 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
     Ok(builder)
 }
 
-/// Splits the value of `--set`.
-pub(crate) fn key_and_value(pair: &str) -> Result<(&str, &str), String> {
-    let (key, value) = pair
-        .split_once('=')
-        .ok_or_else(|| format!("--set {pair}: expected KEY=VALUE"))?;
-    Ok((key.trim(), value.trim()))
-}
-
 pub(crate) fn log_config(level: &str) -> Result<LogConfig, String> {
     Ok(LogConfig {
         level: LogFilter::parse(level, Reading::Start)?,
@@ -357,27 +353,6 @@ fn start(options: &Options) -> Result<(), String> {
         drop(console);
         cluster.stop_checked().await
     })
-}
-
-/// Starts the console, unless this build has none. If it fails, the cluster runs without it.
-pub(crate) fn start_console(
-    name_server: &str,
-    bind: SocketAddr,
-    tls: Vec<(String, String)>,
-    has_access_control: bool,
-) -> Option<Console> {
-    if !cfg!(feature = "console") {
-        return None;
-    }
-    if !has_access_control && !bind.ip().is_loopback() {
-        eprintln!(
-            "warning: the console listens on {} without access control: anyone who can connect to it can change the cluster",
-            bind.ip()
-        );
-    }
-    minimq_mqadmin::internal::start_console_on(name_server, bind, tls, has_access_control)
-        .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
-        .ok()
 }
 
 fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> String {

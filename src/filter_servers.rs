@@ -1,10 +1,5 @@
 //! The filter servers of a cluster. They need the feature `filters`. Without it, starting one is an error.
 
-use std::net::SocketAddr;
-
-use crate::ClusterError;
-
-pub use role::StartError;
 pub(crate) use role::{Running, start};
 
 /// Default number of filter servers for each broker.
@@ -12,13 +7,14 @@ pub(crate) const USUAL: u8 = cfg!(feature = "filters") as u8;
 
 #[cfg(feature = "filters")]
 mod role {
+    use std::net::SocketAddr;
+
     use minimq_common::config::{Config, Sources};
     use minimq_filtersrv::FilterServer;
 
-    use super::{ClusterError, SocketAddr};
+    use crate::error::ClusterError;
 
     pub(crate) use minimq_filtersrv::Running;
-    pub use minimq_filtersrv::StartError;
 
     /// Starts a filter server for this broker on these ports; 0 is a free one. `client_address` is the address for clients.
     pub(crate) fn start<'s>(
@@ -42,16 +38,10 @@ mod role {
 
 #[cfg(not(feature = "filters"))]
 mod role {
+    use std::net::SocketAddr;
     use std::time::Duration;
 
-    use super::{ClusterError, SocketAddr};
-
-    /// The feature `filters` is missing.
-    #[derive(Debug, thiserror::Error)]
-    #[error(
-        "minimq was built without its feature `filters`: add the feature to the dependency, or set the number of filter servers to 0"
-    )]
-    pub struct StartError;
+    use crate::error::{ClusterError, FilterServerError};
 
     /// Cannot exist in this build.
     pub(crate) enum Running {}
@@ -80,6 +70,6 @@ mod role {
         _: &str,
         _: impl Iterator<Item = (&'s str, &'s str)>,
     ) -> Result<Running, ClusterError> {
-        Err(StartError.into())
+        Err(FilterServerError.into())
     }
 }

@@ -15,13 +15,21 @@
 mod cluster;
 #[doc(hidden)]
 pub mod command_line;
+mod console;
 mod data;
+mod defaults;
 mod demo;
+mod error;
 mod filter_servers;
+mod key_values;
+mod name_servers;
 mod node;
+mod ports;
 mod probe;
 mod proxy;
+mod security;
 
-pub use cluster::{Cluster, ClusterBuilder, ClusterError, Ports, Role, RoleError};
+pub use cluster::{Cluster, ClusterBuilder, Role, RoleError};
 pub use data::{Data, DataError};
-pub use filter_servers::StartError as FilterServerError;
+pub use error::{ClusterError, FilterServerError};
+pub use ports::Ports;

@@ -16,6 +16,7 @@ mod filtersrv;
 mod first_hour;
 mod kit;
 mod kit_layers;
+mod layers;
 mod metrics;
 mod mqadmin;
 mod namesrv;

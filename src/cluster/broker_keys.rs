@@ -8,9 +8,12 @@ use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
 
-use super::security::{Settings, setting};
-use super::{ClusterBuilder, ClusterError, Ports, broker_name};
+use super::ClusterBuilder;
 use crate::data::{ARCHIVE_FOLDER, Data};
+use crate::defaults::broker_name;
+use crate::error::ClusterError;
+use crate::key_values::{Settings, setting};
+use crate::ports::Ports;
 
 /// One of the cluster's brokers.
 pub(super) struct BrokerPlan<'a> {

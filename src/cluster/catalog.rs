@@ -7,10 +7,13 @@ use minimq_broker::internal::{StoreAccess, membership, until_caught_up};
 use minimq_common::config::Invalid;
 use minimq_protocol::internal::catalog::sets::Standing;
 
+use super::ClusterBuilder;
 use super::broker_keys::BrokerPlan;
-use super::security::Security;
-use super::{ClusterBuilder, ClusterError, name_servers};
 use crate::data::{DataError, DataFolder};
+use crate::defaults::broker_name;
+use crate::error::ClusterError;
+use crate::name_servers;
+use crate::security::Security;
 
 /// With this file in the data folder, the name servers always start so that they can keep a catalog.
 const MARK: &str = "has-catalog";
@@ -78,7 +81,7 @@ impl ClusterBuilder {
                 folder.display()
             )));
         }
-        let left_out = super::broker_name(self.brokers);
+        let left_out = broker_name(self.brokers);
         if has_catalog && folder.join(&left_out).exists() {
             tracing::warn!(
                 "this start leaves out {left_out}, so commands that need all sets fail. Raise --brokers, or run `mqadmin broker retire {left_out}` \

@@ -10,9 +10,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::catalog::wait_for_catch_up;
-use super::roles::{DRAIN, Roles};
+use super::roles::Roles;
 use super::slot::Slot;
-use super::{Cluster, ClusterBuilder, ClusterError, name_servers};
+use super::{Cluster, ClusterBuilder};
+use crate::defaults::DRAIN;
+use crate::error::ClusterError;
+use crate::name_servers;
 
 /// How long the start of a role waits until the others know it. They may be stopped, or elect a master first.
 const KNOWN: Duration = Duration::from_secs(3);

@@ -13,13 +13,14 @@ use minimq_remoting::internal::LocalServer;
 
 use super::broker_keys::BrokerPlan;
 use super::catalog::wait_for_catch_up;
-use super::security::{self, Settings};
 use super::slot::Slot;
-use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
-use crate::{filter_servers, proxy};
+use super::{Addresses, ClusterBuilder};
+use crate::defaults::{DRAIN, broker_name};
+use crate::error::ClusterError;
+use crate::key_values::Settings;
+use crate::ports::inside;
+use crate::{filter_servers, name_servers, proxy, security};
 
-/// How long a stopping cluster waits for requests in flight.
-pub(crate) const DRAIN: Duration = Duration::from_secs(2);
 /// How long a starting cluster waits for slaves to connect to their masters.
 const SLAVES_CONNECT: Duration = Duration::from_secs(10);
 /// The same if the masters have to be elected first.
@@ -205,7 +206,7 @@ impl ClusterBuilder {
         };
         let mut roles = Roles {
             host: self.advertised_host(),
-            inside: super::inside(self.host),
+            inside: inside(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
             name_server_ports: Vec::new(),
             elects: self.elects_masters(),
@@ -345,13 +346,5 @@ impl ClusterBuilder {
     ) -> ClusterError {
         let name = broker_name(index % self.brokers);
         ClusterError::Broker { name, source }
-    }
-}
-
-/// `broker-a`, `broker-b`, …, then by number.
-pub(crate) fn broker_name(index: usize) -> String {
-    match u8::try_from(index) {
-        Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),
-        _ => format!("broker-{index}"),
     }
 }

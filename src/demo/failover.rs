@@ -12,7 +12,8 @@ use minimq_client::{Client, Filter, Message, SendStatus};
 
 use super::seen::{body, reader, watch};
 use super::{check, text};
-use crate::cluster::{Ports, name_servers};
+use crate::name_servers;
+use crate::ports::Ports;
 
 const TOPIC: &str = "DemoFailover";
 /// How long the application sends before the kill, and after it can send again.

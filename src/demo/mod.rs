@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Producer};
 
-use crate::Cluster;
+use crate::cluster::Cluster;
 
 /// The topic of most steps.
 const TOPIC: &str = "Demo";

@@ -12,8 +12,8 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 use super::files::{Readers, replace_file};
 use super::options::Options;
 use super::peers::Place;
-use crate::cluster::name_servers;
 use crate::data::{ARCHIVE_FOLDER, DataFolder};
+use crate::name_servers;
 
 const FILE: &str = "node.properties";
 /// Each store has it.

@@ -11,8 +11,8 @@ use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;
 use super::peers::{HIGHEST_PORT, PeerList};
-use crate::command_line::key_and_value;
 use crate::filter_servers;
+use crate::key_values::key_and_value;
 
 #[derive(Debug, Args)]
 #[command(

@@ -11,7 +11,8 @@ use minimq_remoting::address::reserve;
 use minimq_remoting::internal::{is_machine_name, look_up, own_ip_towards};
 
 use super::options::Options;
-use crate::Ports;
+use crate::defaults::broker_name;
+use crate::ports::Ports;
 
 /// The ports of the other roles follow the name server's.
 pub(super) const HIGHEST_PORT: u16 = u16::MAX - 19;
@@ -211,7 +212,7 @@ impl Place {
         }
         let set = match (options.setting("brokerName"), &joined) {
             (Some(name), _) => name.to_owned(),
-            (None, None) => crate::cluster::broker_name(0),
+            (None, None) => broker_name(0),
             (None, Some(_)) => format!(
                 "broker-{}",
                 peers[0]

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::options::Options;
 use super::peers::Place;
 use super::settings::{MIN_IN_SYNC, Settings};
-use crate::cluster::DRAIN;
+use crate::defaults::DRAIN;
 use crate::{filter_servers, proxy};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,10 +15,11 @@ use super::folder::NodeFolder;
 use super::key::ClusterKey;
 use super::options::{Options, remedy_for_derived};
 use super::peers::{Peer, Place};
-use crate::cluster::inside;
-use crate::cluster::name_servers::{self, Group, Setup};
-use crate::cluster::security::{self, Settings as Pairs, setting};
 use crate::data::LOG_FILE_SIZE;
+use crate::key_values::{Settings as Pairs, setting};
+use crate::name_servers::{self, Group, Setup};
+use crate::ports::inside;
+use crate::security;
 
 pub(super) const MIN_IN_SYNC: &str = "minInSyncReplicas";
 

@@ -9,8 +9,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Origin, Section};
 use minimq_protocol::acl_signature::SigningKey;
 
-/// Keys with their values.
-pub(crate) type Settings = Vec<(String, String)>;
+use crate::key_values::{Settings, setting};
 
 /// What follows from the brokers' keys.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +20,7 @@ pub(crate) struct Security {
     /// The account with which the brokers sign.
     pub(crate) account: Option<Credentials>,
     /// Empty if the name servers stay open.
-    pub(super) of_name_servers: Settings,
+    pub(crate) of_name_servers: Settings,
 }
 
 impl Security {
@@ -41,7 +40,7 @@ impl Security {
     }
 
     /// A catalog holds passwords, so its name servers must check access if the brokers do. Returns the users that they check.
-    pub(super) fn close_name_servers(
+    pub(crate) fn close_name_servers(
         &mut self,
         first_broker: &BrokerConfig,
     ) -> Result<Option<UserSettings>, &'static str> {
@@ -68,7 +67,7 @@ impl Security {
 }
 
 /// Those of the selected keys that the user gives a value.
-pub(super) fn given_keys(
+pub(crate) fn given_keys(
     config: &Config<BrokerConfig>,
     is_selected: impl Fn(&str) -> bool,
 ) -> Settings {
@@ -136,8 +135,4 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
     // A wrong file stops the start of the first broker, which names the error.
     AccessControl::read(file, Clock::system())
         .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
-}
-
-pub(crate) fn setting(key: &str, value: impl ToString) -> (String, String) {
-    (key.to_owned(), value.to_string())
 }

@@ -12,9 +12,10 @@ use minimq_namesrv::internal::{self, Embedding, InNode};
 use minimq_namesrv::{Running, StartError};
 use minimq_remoting::address::reserve;
 
-use super::security::Settings;
-use super::{ClusterError, Ports};
 use crate::data::DataError;
+use crate::error::ClusterError;
+use crate::key_values::Settings;
+use crate::ports::{self, Ports};
 
 const RAFT_FOLDER: &str = "controller";
 
@@ -92,7 +93,7 @@ pub(crate) fn start(
 }
 
 /// Starts the name server that listens on `addresses[index]`, with this port for metrics.
-pub(super) fn start_one(
+pub(crate) fn start_one(
     index: usize,
     addresses: &[SocketAddr],
     metrics: u16,
@@ -100,7 +101,7 @@ pub(super) fn start_one(
     setup: &Setup,
 ) -> Result<Running, ClusterError> {
     let inside = |address: &SocketAddr| {
-        SocketAddr::new(super::inside(address.ip()), address.port()).to_string()
+        SocketAddr::new(ports::inside(address.ip()), address.port()).to_string()
     };
     let group = Group {
         peers: addresses.iter().map(inside).collect(),

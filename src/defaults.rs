@@ -1,0 +1,14 @@
+//! The broker names and the shutdown timeout that a single-process cluster and a node have in common.
+
+use std::time::Duration;
+
+/// How long a stopping cluster waits for requests in flight.
+pub(crate) const DRAIN: Duration = Duration::from_secs(2);
+
+/// `broker-a`, `broker-b`, …, then by number.
+pub(crate) fn broker_name(index: usize) -> String {
+    match u8::try_from(index) {
+        Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),
+        _ => format!("broker-{index}"),
+    }
+}
