@@ -43,6 +43,11 @@ impl Refusal {
         Self::new(response::SYSTEM_ERROR, remark)
     }
 
+    /// For a request whose body cannot be parsed as the query that its code calls for.
+    pub(crate) fn invalid_query(error: impl Display) -> Self {
+        Self::error(format!("the body is not a query: {error}"))
+    }
+
     /// With code 17, TOPIC_NOT_EXIST.
     pub(crate) fn no_topic(topic: &str) -> Self {
         let remark = format!("topic[{topic}] not exist");

@@ -28,8 +28,7 @@ type FirstQueues = BTreeMap<String, i32>;
 
 pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.log.refuse_on_slave()?;
-    let query = RemainsQuery::from_json(&request.body)
-        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let query = RemainsQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let is_whole_set = query.first_queues.is_none();
     let mut topics = query.first_queues.unwrap_or_else(|| all_topics(broker));
     let mut counter = Counter {

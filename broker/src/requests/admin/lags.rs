@@ -13,8 +13,7 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 
 pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    let query = LagQuery::from_json(&request.body)
-        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let query = LagQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let groups = match &query.group {
         Some(group) => Vec::from_iter(broker.groups.get(group)),
         None => broker.groups.snapshot().1,

@@ -31,8 +31,7 @@ struct Estimate {
 
 pub(crate) fn topic_usage(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let deadline = Instant::now() + TIMEOUT;
-    let query = UsageQuery::from_json(&request.body)
-        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let query = UsageQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let mut topics = match query.topic {
         Some(topic) => BTreeSet::from([topic]),
         None => all_topics(broker),

@@ -37,8 +37,7 @@ const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
 const INDEX_RESOLUTION_MS: i64 = 1000;
 
 pub(crate) fn locate(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    let query = LocateQuery::from_json(&request.body)
-        .map_err(|error| Refusal::error(format!("the body is not a query: {error}")))?;
+    let query = LocateQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let mut search = Search {
         broker,
         rights,
