@@ -18,9 +18,6 @@ use super::lanes::Lanes;
 #[derive(Debug)]
 pub(crate) struct Collected {
     pub(crate) requests: Vec<SendRequest>,
-    /// Empty between reads: kept for its memory.
-    pub(crate) plans: Vec<Planned<'static>>,
-    pub(crate) scratch: Vec<u8>,
     /// The last refusal by a quota, by the hash of producer group and queue, until that producer resumes.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     pub(crate) lanes: Lanes,
@@ -31,6 +28,8 @@ pub(crate) struct Collected {
 /// What storing needs. The lists are empty between reads.
 #[derive(Debug, Default)]
 pub(crate) struct StoreBuffers {
+    pub(crate) plans: Vec<Planned<'static>>,
+    pub(crate) scratch: Vec<u8>,
     pub(crate) messages: Vec<AppendMessage<'static>>,
     pub(crate) outcomes: Vec<AppendOutcome>,
     pub(crate) counted: PutCache,
@@ -41,8 +40,6 @@ impl Collected {
     pub(crate) fn new(store: Arc<Store>) -> Self {
         Self {
             requests: Vec::new(),
-            plans: Vec::new(),
-            scratch: Vec::new(),
             interrupted: HashMap::new(),
             lanes: Lanes::default(),
             buffers: StoreBuffers::default(),

@@ -26,7 +26,7 @@ use crate::services::Broker;
 pub(crate) use admitted::Admitted;
 pub(crate) use client_fields::of_client;
 pub(crate) use collected::{Planned, SendRequest, StoreBuffers};
-pub(crate) use forward::may_leave_to_master;
+pub(crate) use forward::{Forwarded, may_leave_to_master};
 pub(crate) use lanes::Lanes;
 pub(crate) use removal::Removal;
 pub(crate) use session::{Queued, Session};

@@ -1,21 +1,27 @@
-//! A send waits in a task of its own while its topic's window loads, or while earlier requests of its lane are at work. The
-//! connection is served meanwhile, because it carries other topics too.
+//! Parks a send that cannot be stored yet: its topic's deduplication window is still being loaded, or an earlier request of its
+//! connection for that topic is unfinished. The send waits in a task of its own, because the connection carries other topics too.
 
 use std::sync::Arc;
 
-use minimq_remoting::Answers;
+use minimq_remoting::{Answers, Connection};
+use tokio::time::Instant;
 
 use crate::base::{Refusal, spawn};
-use crate::produce::Plan;
-use crate::requests::context::{Lanes, SendRequest, admit};
+use crate::config::BrokerConfig;
+use crate::log::Awaited;
+use crate::produce::{Plan, SendMessage};
+use crate::requests::context::{Lanes, SendRequest, StoreBuffers, admit};
 use crate::services::Broker;
+use crate::statistics::ReadTimer;
 
-use super::append::append_alone;
+use super::acknowledge::{PendingAcks, StoredSend, refusal_answer};
+use super::batch::Batch;
 
+/// Queues the send behind the connection's unfinished requests for its topic, and spawns the task that stores and answers it.
 #[cold]
 pub(super) fn park(
     broker: &Arc<Broker>,
-    lanes: &mut Lanes,
+    pending_queues: &mut Lanes,
     request: &SendRequest,
     plan: &Plan<'_>,
     answers: &mut Answers<'_>,
@@ -33,14 +39,48 @@ pub(super) fn park(
     let mut deferred = answers.deferred();
     deferred.promise(id);
     let connection = answers.connection().clone();
-    let topic = plan.header.topic.to_owned();
-    let turn = lanes.join(&topic);
+    let ticket = pending_queues.join(plan.header.topic);
     let broker = broker.clone();
     spawn(async move {
-        let window = broker.sends.dedup.wait_for_window(&topic);
-        broker.stopping.run_until_cancelled(window).await;
-        turn.wait().await;
-        append_alone(&broker, &request, &connection, deferred).await;
+        let message = request.message().map_err(Refusal::from);
+        if let Ok(message) = &message {
+            let window = broker.sends.dedup.wait_for_window(message.header.topic);
+            broker.stopping.run_until_cancelled(window).await;
+        }
+        ticket.wait().await;
+        let config = broker.config.to_arc();
+        let durability = broker.log.awaited(&config, Instant::now());
+        match store(&broker, &config, &connection, &request, message, durability).await {
+            Ok(stored) => {
+                let wait = stored.confirmation.wait;
+                let mut pending = PendingAcks::new(deferred, durability);
+                pending.push(stored);
+                pending.answer_after(wait, &broker);
+            }
+            Err(refusal) => {
+                deferred.answer(id, refusal_answer(&config, id, &refusal));
+                deferred.send();
+            }
+        }
         drop(admission);
     });
+}
+
+/// Stores a parked send as a batch of one. It is planned again, because its topic may have changed. Its quotas are charged already.
+async fn store(
+    broker: &Broker,
+    config: &BrokerConfig,
+    connection: &Connection,
+    request: &SendRequest,
+    message: Result<SendMessage<'_>, Refusal>,
+    durability: Awaited,
+) -> Result<StoredSend, Refusal> {
+    let (mut buffers, mut timer) = (StoreBuffers::default(), ReadTimer::default());
+    let mut batch = Batch::new(broker, config, connection.peer(), &mut buffers);
+    let plan = batch.plan(message?)?;
+    batch.push(request, plan);
+    batch.store(connection, &mut timer, Instant::now()).await;
+    broker.store.log_store().tell_followers();
+    let (_, result) = batch.results(durability).next().expect("a send was pushed");
+    result
 }

@@ -1,4 +1,7 @@
-//! Applies the quotas to the sends of one read.
+//! Applies the rate limits of topics and accounts to the sends that arrive in one read from a socket.
+//!
+//! A refusal interrupts a producer's sends to a queue. To keep their order, the sends that were pipelined behind the refused one
+//! (`FLAG_FOLLOWS`) are refused too, until the producer starts again from it (`FLAG_RESUMES`).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -22,11 +25,12 @@ use crate::services::Broker;
 /// A refusal is sent after this time, which slows down a producer that tries again at once. The connection is served meanwhile,
 /// because it carries other topics too.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
-/// For so many queues a connection remembers a refusal. Stock producers never resume, so all are forgotten beyond that.
-const MOST_INTERRUPTED: usize = 4096;
+/// Maximum number of interrupted queues that a connection tracks. RocketMQ's producers never resume, so a full table is cleared.
+const MAX_INTERRUPTED_QUEUES: usize = 4096;
 
 pub(super) struct QuotaCheck<'c> {
     broker: &'c Broker,
+    /// The last refusal for each interrupted queue, by the hash of producer group, topic and queue id.
     interrupted: &'c mut HashMap<u64, Exceeded>,
     /// The topic and account of the last send. The next one is likely to have the same.
     last: Option<(&'c str, Option<&'c str>)>,
@@ -83,7 +87,7 @@ impl<'c> QuotaCheck<'c> {
         if self.broker.config.get().is_slave() {
             return Ok(());
         }
-        let queue = || {
+        let queue_key = || {
             BuildHasherDefault::<DefaultHasher>::new().hash_one((
                 header.producer_group,
                 header.topic,
@@ -91,16 +95,16 @@ impl<'c> QuotaCheck<'c> {
             ))
         };
         if let Some(Err(exceeded)) = self.quotas.as_ref().map(SendQuotas::check) {
-            if self.interrupted.len() >= MOST_INTERRUPTED {
+            if self.interrupted.len() >= MAX_INTERRUPTED_QUEUES {
                 self.interrupted.clear();
             }
-            self.interrupted.insert(queue(), exceeded.clone());
+            self.interrupted.insert(queue_key(), exceeded.clone());
             return Err(exceeded);
         }
         if flag & FLAG_RESUMES != 0 {
-            self.interrupted.remove(&queue());
+            self.interrupted.remove(&queue_key());
         } else if flag & FLAG_FOLLOWS != 0
-            && let Some(earlier) = self.interrupted.get_mut(&queue())
+            && let Some(earlier) = self.interrupted.get_mut(&queue_key())
         {
             earlier.wait = Duration::ZERO;
             return Err(earlier.clone());
@@ -116,6 +120,7 @@ impl<'c> QuotaCheck<'c> {
         }
     }
 
+    /// Sends the refusals after `REFUSAL_DELAY`.
     pub(super) fn finish(self) {
         if let Some(refusals) = self.refusals {
             spawn(async move {
@@ -154,11 +159,11 @@ fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c s
     if command.ext.contains(SDK_PEER) {
         return command.header::<SdkCaller<'_>>().ok()?.access_key;
     }
-    let of_client = command
+    let client_account = command
         .ext
         .get(FOR_ACCOUNT)
         .filter(|_| control.is_signed_by_admin(command));
-    of_client.or_else(|| command.ext.get(ACCESS_KEY))
+    client_account.or_else(|| command.ext.get(ACCESS_KEY))
 }
 
 /// Counts a refusal, and returns its answer.

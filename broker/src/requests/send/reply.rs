@@ -31,7 +31,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
     let peer = cx.connection().peer();
     let admission = admit(&broker, &command)?;
     let responder = cx.answers.later(command.id());
-    // It waits for a client: the read buffer is not kept alive by it.
+    // The reply waits for a client. Copy its body, so that it does not keep the connection's read buffer alive.
     command.body = Bytes::copy_from_slice(&command.body);
     spawn(async move {
         let _admission = admission;
@@ -39,7 +39,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
         let config = broker.config.to_arc();
         let region = Some(config.broker.region_id.as_str());
         let trace_on = Some(config.broker.trace_on);
-        let loose = SendMessageRefusal {
+        let refusal_header = SendMessageRefusal {
             msg_region: region,
             trace_on,
         };
@@ -56,7 +56,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             Ok(header) => header,
             Err(refusal) => {
                 let remark = Some(&*refusal.remark);
-                return responder.respond_head(refusal.code, remark, Some(&loose), &[]);
+                return responder.respond_head(refusal.code, remark, Some(&refusal_header), &[]);
             }
         };
         if let Some(refusal) = limit_reply(&broker, &command, &header) {
@@ -71,15 +71,15 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             now_ms: planner.now_ms,
         };
         let pushed = reply.push().await;
-        let stores = config.broker.store_reply_message_enable && !config.is_slave();
-        let stored = stores.then(|| reply.store()).flatten();
+        let should_store = config.broker.store_reply_message_enable && !config.is_slave();
+        let stored = should_store.then(|| reply.store()).flatten();
         let durable = match stored {
             Some(stored) => durability.wait(&broker.log, stored.end().get()).await,
             None => Ok(()),
         };
         let (code, remark) = match &pushed {
             Ok(()) => durable.as_ref().map_or_else(
-                |late| (late.code, Some(&*late.remark)),
+                |refusal| (refusal.code, Some(&*refusal.remark)),
                 |()| (response::SUCCESS, None),
             ),
             Err(remark) => (response::SYSTEM_ERROR, Some(remark.as_str())),
@@ -92,7 +92,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             .to_string()
         });
         if id.is_none() && pushed.is_err() {
-            return responder.respond_head(code, remark, Some(&loose), &[]);
+            return responder.respond_head(code, remark, Some(&refusal_header), &[]);
         }
         let header = SendMessageResponse {
             msg_id: id.as_deref().unwrap_or(NOT_STORED),
@@ -107,7 +107,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
     Ok(())
 }
 
-/// A reply on its way.
+/// A validated reply that is to be pushed to the requesting client.
 struct Reply<'r> {
     broker: &'r Arc<Broker>,
     header: SendMessageRequest<'r>,
@@ -131,12 +131,12 @@ impl Reply<'_> {
         let producer = clients
             .producer_client(client)
             .filter(|connection| !connection.is_closed());
-        let asker = clients.asker(client);
-        // A heartbeat can name any id and needs no right. The request needed one.
+        let requester = clients.asker(client);
+        // With access control, prefer the connection that sent the request, which needed a right. A heartbeat can claim any client id.
         let connection = if self.broker.access.is_some() {
-            asker.or(producer)
+            requester.or(producer)
         } else {
-            producer.or(asker)
+            producer.or(requester)
         };
         let connection = connection
             .ok_or_else(|| format!("push reply message fail, channel of <{client}> not found."))?;

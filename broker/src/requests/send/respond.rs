@@ -1,0 +1,96 @@
+//! Decides how each send of a connection is answered: at once, when its messages are durable, by the master to which it is forwarded,
+//! or by a task of its own in which it is parked until it can be stored.
+
+use std::sync::Arc;
+
+use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_remoting::Answers;
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+use crate::log::Awaited;
+use crate::produce::{Plan, Wait};
+use crate::requests::context::{Forwarded, Lanes, SendRequest};
+use crate::services::Broker;
+
+use super::acknowledge::{PendingAcks, refusal_answer};
+use super::batch::Batch;
+use super::parked::park;
+
+pub(super) struct SendResponder<'r, 'a> {
+    pub(super) broker: &'r Arc<Broker>,
+    pub(super) config: &'r BrokerConfig,
+    pub(super) answers: &'r mut Answers<'a>,
+    /// Requests that the connection will forward to the master.
+    pub(super) to_forward: &'r mut Forwarded,
+    /// For each topic, the connection's unfinished requests that a new send must not overtake.
+    pub(super) pending_queues: &'r mut Lanes,
+}
+
+impl SendResponder<'_, '_> {
+    /// Responds to each send of a stored batch. `durability` says whether answers wait for the flush and for slaves.
+    pub(super) fn respond(&mut self, batch: &Batch<'_>, durability: Awaited) {
+        let mut awaiting_durability: Option<PendingAcks> = None;
+        let mut awaiting_topic: Option<PendingAcks> = None;
+        for ((request, plan), result) in batch.results(durability) {
+            self.answers.answers_to(request.code());
+            let stored = match result {
+                Ok(stored) => stored,
+                // The topic's deduplication window is still being loaded.
+                Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
+                    self.park(request, plan);
+                    continue;
+                }
+                Err(refusal) => {
+                    self.refuse_or_forward(request, &refusal);
+                    continue;
+                }
+            };
+            let pending = match stored.confirmation.wait {
+                Wait::NewTopic => &mut awaiting_topic,
+                Wait::Durability => &mut awaiting_durability,
+                Wait::Nothing => {
+                    stored.acknowledge(self.config, response::SUCCESS, |id, code, header| {
+                        self.answers.answer_head(id, code, None, Some(header), &[]);
+                    });
+                    continue;
+                }
+            };
+            let pending = pending
+                .get_or_insert_with(|| PendingAcks::new(self.answers.deferred(), durability));
+            pending.deferred.promise(stored.id);
+            pending.push(stored);
+        }
+        if let Some(pending) = awaiting_durability {
+            pending.answer_after(Wait::Durability, self.broker);
+        }
+        if let Some(pending) = awaiting_topic {
+            pending.answer_after(Wait::NewTopic, self.broker);
+        }
+    }
+
+    /// Refuses a send. If the reason is that this broker is not the master, the send is forwarded instead where that is possible.
+    pub(super) fn refuse_or_forward(&mut self, request: &SendRequest, refusal: &Refusal) {
+        if refusal.kind == Some(RefusalKind::NotMaster)
+            && self.to_forward.is_open(self.broker)
+            && let Some(command) = request.to_command()
+        {
+            return self.to_forward.push(command);
+        }
+        let id = request.id();
+        self.answers.answers_to(request.code());
+        self.answers
+            .answer(id, refusal_answer(self.config, id, refusal));
+    }
+
+    pub(super) fn park(&mut self, request: &SendRequest, plan: &Plan<'_>) {
+        park(
+            self.broker,
+            self.pending_queues,
+            request,
+            plan,
+            self.answers,
+        );
+    }
+}
