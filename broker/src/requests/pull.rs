@@ -1,26 +1,51 @@
-//! Receives a pull: checks it, and then reads and answers, or holds it until there are messages.
+//! The main path of a pull: validate the request, decide its outcome, respond. This code runs on the connection's task, so it reads
+//! only messages that are in memory. A pull that has to wait is handed to `consume::pull`, which answers it later.
 
 use std::time::Duration;
 
 use minimq_common::acl::internal::Rights;
-use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{FOR_ACCOUNT, FOR_GROUP, PullMessageRequest};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::{Command, RequestId};
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
 use crate::base::{Refusal, spawn};
 use crate::clients::Admission;
 use crate::config::BrokerConfig;
-use crate::consume::pull::{Held, PullRequest, status_name, unreadable};
+use crate::consume::pull::{Got, Held, Plan, PullRequest, status_name, unreadable};
 
 use super::context::RequestContext;
 
-/// Code 11 and 361.
+/// Upper limit on the time for which a long poll waits for messages.
+const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
+
+/// The ways in which a valid pull can finish.
+enum Outcome {
+    /// The result of the read is sent at once.
+    Ready(Got),
+    /// The result must first pass a quota, the group's deployed filter, or an access check of each message.
+    NeedsChecks(Got),
+    /// The messages must be read from the disk or from the archive.
+    NotInMemory,
+    /// There is no new message, and the consumer waits for one.
+    LongPoll {
+        /// Counts the pull's filter against the memory limit for waiting requests.
+        admission: Admission,
+        timeout: Duration,
+    },
+    /// The consumer is far behind, and its read is paced so that it does not slow down sends.
+    Throttled,
+    /// This slave's queues may be outdated, so the consumer gets no messages and keeps its offset.
+    Withheld,
+    /// The read has failed, or there is no room for another long poll's filter.
+    Refused(Refusal),
+}
+
+/// Handles request codes 11 and 361.
 pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
-    let id = command.id();
     let config = cx.broker.config.to_arc();
     let peer = cx.answers.connection().peer();
     let header: PullMessageRequest<'_> = command.header()?;
@@ -35,76 +60,108 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
         .broker
         .pulls
         .begin(&request, &mut cx.session.gets, &config)?;
+    let outcome = decide(cx, &command, &header, &config, &mut plan);
+    respond(cx, command.id(), &config, plan, outcome);
+    Ok(())
+}
+
+/// Completes the plan, and reads from memory unless the pull is withheld or throttled. Reserves quota for the messages that it finds.
+fn decide(
+    cx: &RequestContext<'_, '_>,
+    command: &Command,
+    header: &PullMessageRequest<'_>,
+    config: &BrokerConfig,
+    plan: &mut Plan,
+) -> Outcome {
     let pulls = &cx.broker.pulls;
     if would_mix_offsets(cx, header.consumer_group) {
-        spawn(plan.withhold(pulls.clone(), cx.answers.later(id).held()));
-        return Ok(());
+        return Outcome::Withheld;
     }
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
-    let timeout = if config.broker.long_polling_enable {
-        header.suspend_timeout_millis
-    } else {
-        config.broker.short_polling_time_mills
-    };
-    let timeout = Duration::from_millis(timeout.clamp(0, 600_000) as u64);
+    let timeout = poll_timeout(header, config);
     plan.waits_until = may_wait.then(|| Instant::now() + timeout);
     plan.for_account = command
         .ext
         .get(FOR_ACCOUNT)
-        .filter(|_| is_filter_server(&cx.rights, &config))
+        .filter(|_| is_filter_server(&cx.rights, config))
         .map(Into::into);
-    if plan.takes_turns(pulls, &config) {
-        spawn(plan.read_in_turn(pulls.clone(), cx.answers.later(id)));
-        return Ok(());
+    if plan.takes_turns(pulls, config) {
+        return Outcome::Throttled;
     }
-    match plan.read(pulls, Blocking::Refused) {
-        Ok(got) if may_wait && plan.code_of(got.result.status) == response::PULL_NOT_FOUND => {
-            // The filter of a heartbeat counts with its subscription.
-            let admission = match plan.sub_version {
-                Some(_) => Admission::default(),
-                None => cx
-                    .broker
-                    .pending_requests
-                    .admit_filter(&plan.filter, &config)?,
-            };
-            let held = Held::new(
-                plan,
-                admission,
-                cx.answers.later(id).held(),
-                Instant::now() + timeout,
-            );
-            pulls.hold(held, &config);
+    let fetched = match plan.read(pulls, Blocking::Refused) {
+        Ok(fetched) => fetched,
+        Err(ReadError::WouldBlock) => return Outcome::NotInMemory,
+        Err(error) => return Outcome::Refused(unreadable(&error)),
+    };
+    if may_wait && plan.code_of(fetched.result.status) == response::PULL_NOT_FOUND {
+        let admitted = match plan.sub_version {
+            // The filter came with a heartbeat, and its memory is counted with the group's subscription.
+            Some(_) => Ok(Admission::default()),
+            None => pulls.pending_requests.admit_filter(&plan.filter, config),
+        };
+        match admitted {
+            Ok(admission) => Outcome::LongPoll { admission, timeout },
+            Err(refusal) => Outcome::Refused(refusal),
         }
-        Ok(got)
-            if !plan.claim_quota(pulls, &got)
-                || plan.needs_verdicts(pulls, &got)
-                || plan.rights.checks_each_message_of(&plan.topic) =>
-        {
-            plan.respond(pulls, cx.answers.later(id), got)
-        }
-        Ok(got) => {
-            let (code, header) = plan.answer(pulls, &config, &got);
-            let remark = Some(status_name(got.result.status));
-            cx.answers
-                .answer_head(id, code, remark, Some(&header), &got.records);
-        }
-        needs_disk @ Err(ReadError::WouldBlock) => {
-            plan.respond_or_read_from_disk(pulls, cx.answers.later(id), needs_disk)
-        }
-        Err(error) => return Err(unreadable(&error)),
+    } else if !plan.claim_quota(pulls, &fetched)
+        || plan.needs_verdicts(pulls, &fetched)
+        || plan.rights.checks_each_message_of(&plan.topic)
+    {
+        Outcome::NeedsChecks(fetched)
+    } else {
+        Outcome::Ready(fetched)
     }
-    Ok(())
 }
 
-/// Whether the group's offsets are the master's, while this slave's queues may not be. The topic may have been deleted and created again
-/// there. An offset in the old topic would then make the group skip messages of the new one. Tools commit no offsets.
+fn respond(
+    cx: &mut RequestContext<'_, '_>,
+    id: RequestId,
+    config: &BrokerConfig,
+    plan: Plan,
+    outcome: Outcome,
+) {
+    let (pulls, answers) = (&cx.broker.pulls, &mut *cx.answers);
+    match outcome {
+        Outcome::Ready(fetched) => {
+            let (code, header) = plan.answer(pulls, config, &fetched);
+            let remark = Some(status_name(fetched.result.status));
+            answers.answer_head(id, code, remark, Some(&header), &fetched.records);
+        }
+        Outcome::NeedsChecks(fetched) => plan.respond(pulls, answers.later(id), fetched),
+        Outcome::NotInMemory => {
+            plan.respond_or_read_from_disk(pulls, answers.later(id), Err(ReadError::WouldBlock))
+        }
+        Outcome::LongPoll { admission, timeout } => {
+            let responder = answers.later(id).held();
+            let long_poll = Held::new(plan, admission, responder, Instant::now() + timeout);
+            pulls.hold(long_poll, config);
+        }
+        Outcome::Throttled => spawn(plan.read_in_turn(pulls.clone(), answers.later(id))),
+        Outcome::Withheld => spawn(plan.withhold(pulls.clone(), answers.later(id).held())),
+        Outcome::Refused(refusal) => answers.answer(id, refusal.to_answer(id)),
+    }
+}
+
+fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Duration {
+    let timeout_ms = if config.broker.long_polling_enable {
+        header.suspend_timeout_millis
+    } else {
+        config.broker.short_polling_time_mills
+    };
+    Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
+}
+
+/// Whether the group's offsets are committed on the master while this slave's queues may be outdated. The master may have deleted
+/// the topic and created it again. An offset in the old topic would then make the group skip messages of the new one. Tools are
+/// exempt, because they commit no offsets.
 fn would_mix_offsets(cx: &RequestContext<'_, '_>, group: &str) -> bool {
     cx.broker.replication.may_be_outdated()
         && cx.session.forwarded.is_open(cx.broker)
         && group != TOOLS_CONSUMER_GROUP
 }
 
-/// Whether the caller has an account with which a filter server can register. No other may pull on the quota of another account.
+/// Whether the caller has an account with which a filter server can register. Only such a caller may charge a pull to the quota
+/// of another account.
 fn is_filter_server(rights: &Rights, config: &BrokerConfig) -> bool {
     rights.caller().is_some_and(|caller| {
         config.filter_server_access_key.as_deref() == Some(caller.name()) || rights.is_admin()

@@ -39,7 +39,8 @@ use crate::statistics::Stats;
 pub(crate) use check::PullRequest;
 pub(crate) use held::{Held, HeldPulls, SqlArrival};
 pub(crate) use old_reads::OldReads;
-pub(crate) use read::{status_name, unreadable};
+pub(crate) use plan::Plan;
+pub(crate) use read::{Got, status_name, unreadable};
 
 /// Serves the groups that pull.
 pub(crate) struct Pulls {
