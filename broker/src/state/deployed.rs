@@ -8,6 +8,7 @@ use bytes::Bytes;
 use minimq_protocol::body::{
     AttachedFilter, DeployedFilters, FilterAttachment, FilterNote, FilterVersion,
 };
+use minimq_protocol::internal::on_error::OnError;
 
 use crate::base::{Mutex, RwLock};
 
@@ -16,27 +17,6 @@ use super::mismatches::Mismatches;
 
 /// Failures and log lines that are kept for an attachment, each.
 const NOTES: usize = 20;
-
-/// What becomes of a message on which a filter fails.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum OnError {
-    Fail,
-    Pass,
-    Drop,
-    DeadLetter,
-}
-
-impl OnError {
-    /// An unknown policy counts as `Fail`, which loses no message.
-    fn parse(name: &str) -> Self {
-        match name {
-            "pass" => Self::Pass,
-            "drop" => Self::Drop,
-            "dead-letter" => Self::DeadLetter,
-            _ => Self::Fail,
-        }
-    }
-}
 
 /// An attachment in use.
 #[derive(Debug)]

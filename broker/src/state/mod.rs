@@ -34,7 +34,7 @@ pub(crate) use catalog_copy::{CatalogCopy, CopyEdit};
 pub(crate) use change::Change;
 pub(crate) use corrections::{Ages, Correction, Corrections};
 pub(crate) use delay::DelayQueue;
-pub(crate) use deployed::{Attached, Deployed, OnError, module_changes, note};
+pub(crate) use deployed::{Attached, Deployed, module_changes, note};
 pub(crate) use disguised::QUEUE_ENDS;
 pub(crate) use dropped_topics::DroppedTopic;
 pub(crate) use ended::Ended;

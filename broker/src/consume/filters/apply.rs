@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::internal::on_error::OnError;
 use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::Attempts;
 use crate::log::records::first_topic;
-use crate::state::{Attached, OnError, note};
+use crate::state::{Attached, note};
 
 use super::late_calls::CallOutcome;
 use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
