@@ -1,7 +1,6 @@
 //! A broker in this process.
 
 mod allocations;
-mod cases;
 mod layers;
 mod requests;
 mod sql_differential;

@@ -1,11 +1,15 @@
 //! A broker in this process, with a folder and a free port of its own, and raw requests to it.
 
+pub(crate) mod wire;
+
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minimq_broker::{Broker, BrokerConfig, Environment, Timings};
+use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{ConsumerData, HeartbeatData, KvTable, ProducerData, SubscriptionData};
 use minimq_protocol::code::{request, response};
@@ -14,7 +18,11 @@ use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::{Command, acl_signature};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
+use minimq_store::io::SimulatedDisk;
+use minimq_testkit::wait::until_async;
 use minimq_testkit::{Keys, LocalBroker, ports};
+
+use wire::Wire;
 
 /// How long an answer may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,6 +32,17 @@ pub(crate) const WITH_METRICS: &[&str] = &[
     "metricsPromExporterHost=127.0.0.1",
     "metricsPromExporterPort=0",
 ];
+
+/// Where a manual clock stands at first, ms since 1970.
+pub(crate) const START_MS: i64 = 1_800_000_000_000;
+
+/// An environment whose clock moves only by hand.
+pub(crate) fn manual_time() -> (Environment, ManualTime) {
+    let (clock, time) = Clock::manual(START_MS);
+    let mut environment = Environment::default();
+    environment.clock = clock;
+    (environment, time)
+}
 
 /// A running broker and a client of it.
 pub(crate) struct Harness {
@@ -37,7 +56,7 @@ pub(crate) struct Harness {
 }
 
 fn now_ms() -> i64 {
-    minimq_common::clock::Clock::system().now_ms()
+    Clock::system().now_ms()
 }
 
 /// What the broker sent to the client.
@@ -102,6 +121,11 @@ impl Harness {
     pub(crate) async fn start_timed(settings: &[&str], shorten: impl FnOnce(&mut Timings)) -> Self {
         let mut environment = Environment::default();
         shorten(&mut environment.timings);
+        Self::start_with(environment, settings).await
+    }
+
+    /// Starts a broker with the clock, disk and timings of `environment`.
+    pub(crate) async fn start_with(environment: Environment, settings: &[&str]) -> Self {
         Self::start_as(environment, TemporaryFolder::new().unwrap(), settings).await
     }
 
@@ -187,6 +211,15 @@ impl Harness {
         Self::open(folder, local).await
     }
 
+    /// Cuts the power of the broker's simulated disk, and restarts the broker with only the data that was flushed.
+    pub(crate) async fn restart_after_power_cut(mut self, disk: &SimulatedDisk) -> Self {
+        drop(self.broker);
+        disk.fail_power_before(0);
+        self.local.take().stop().await.unwrap_err();
+        self.local.environment.disk = Arc::new(disk.cut(|| false));
+        Self::open(self.folder, self.local).await
+    }
+
     /// The files as a crash would leave them now.
     pub(crate) fn copy_of_store(&self) -> TemporaryFolder {
         let folder = TemporaryFolder::new().unwrap();
@@ -212,6 +245,33 @@ impl Harness {
         );
         self.stop().await;
         Self::start_in(folder, settings).await
+    }
+
+    pub(crate) fn socket_addr(&self) -> SocketAddr {
+        self.local.addr()
+    }
+
+    /// Waits until the broker has finished its background work.
+    pub(crate) async fn settle(&self) {
+        self.local.settle().await;
+    }
+
+    /// Number of open connections.
+    pub(crate) fn connections(&self) -> usize {
+        self.local.running().server().connection_count()
+    }
+
+    pub(crate) async fn connect(&self) -> Wire {
+        Wire::connect(self.socket_addr()).await
+    }
+
+    /// Waits until a queue has this many messages.
+    pub(crate) async fn until_readable(&self, topic: &str, queue_id: i32, count: i64) {
+        until_async("all messages can be pulled", async || {
+            let reader = self.broker.store.reader();
+            reader.max_offset(topic, queue_id).get() >= count
+        })
+        .await;
     }
 
     pub(crate) async fn call(&self, request: Command) -> Command {

@@ -8,14 +8,13 @@ use tokio::io::AsyncWriteExt;
 
 use super::commits::half;
 use super::{WINDOW, batch, is_new, keyed, set_attributes, start};
-use crate::cases::support::Wire;
 use crate::requests::support::{Harness, send_request};
 use crate::requests::timers::{Time, recall};
 use crate::requests::transactions::{GROUP, Half, end};
 
 /// Returns the answers in the order of the requests.
 async fn in_one_write<const N: usize>(broker: &Harness, requests: [Command; N]) -> [Command; N] {
-    let mut wire = Wire::connect(broker.addr.parse().unwrap()).await;
+    let mut wire = broker.connect().await;
     let mut frames = Vec::new();
     for (opaque, mut request) in (0..).zip(requests) {
         request.opaque = opaque;

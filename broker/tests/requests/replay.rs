@@ -9,7 +9,8 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, frame};
 use tokio::io::AsyncWriteExt;
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 /// Why a recorded request is not replayed here.
 fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
@@ -95,7 +96,7 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
     let mut environment = minimq_broker::Environment::default();
     environment.timings.client_answer = std::time::Duration::from_millis(100);
     let settings = ["longPollingEnable=false", "shortPollingTimeMills=1"];
-    let broker = TestBroker::start_in(environment, &settings).await;
+    let broker = Harness::start_with(environment, &settings).await;
     let mut setup = broker.connect().await;
     // Recorded requests name the first message of the log. A new topic would come before it.
     ok(&setup.send(&Send::new("BenchmarkTest", 0, b"m")).await);
@@ -185,7 +186,7 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
     std::fs::write(&file, ACCOUNTS).unwrap();
     let accounts = format!("aclFile={}", file.display());
     let settings = ["aclEnable=true", &accounts, "longPollingEnable=false"];
-    let broker = TestBroker::start_with(&settings).await;
+    let broker = Harness::start(&settings).await;
     let index = index();
     let mut signed: Vec<_> = index
         .iter()
@@ -246,7 +247,7 @@ async fn recorded_calls_reach_the_client_and_its_answers_are_returned() {
             "307-get-consumer-running-info",
             "309-consume-message-directly",
         ] {
-            let broker = TestBroker::start().await;
+            let broker = Harness::start(&[]).await;
             let mut asking = broker.connect().await;
             // The request names the first message of the log. A new topic would come before it.
             ok(&asking

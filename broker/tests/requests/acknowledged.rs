@@ -10,7 +10,8 @@ use minimq_testkit::wait::until_async;
 use parking_lot::Mutex;
 
 use super::invariants::GroupLedgers;
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 const QUEUES: i32 = 4;
 
@@ -60,7 +61,7 @@ async fn produce(
 }
 
 /// Pulls every queue to its end over one connection.
-async fn drain(broker: &TestBroker, group: &str, ledger: &Mutex<GroupLedgers>) {
+async fn drain(broker: &Harness, group: &str, ledger: &Mutex<GroupLedgers>) {
     let mut wire = broker.connect().await;
     for queue in 0..QUEUES {
         let mut offset = 0;
@@ -100,7 +101,7 @@ fn no_faults(ledger: &Mutex<GroupLedgers>, groups: &[&str]) {
 }
 
 async fn produce_with(
-    broker: &TestBroker,
+    broker: &Harness,
     producers: usize,
     count: usize,
     len: usize,
@@ -111,7 +112,7 @@ async fn produce_with(
     let all: Vec<_> = (0..producers)
         .map(|p| {
             tokio::spawn(produce(
-                broker.addr(),
+                broker.socket_addr(),
                 format!("p{p}"),
                 count,
                 len,
@@ -126,18 +127,18 @@ async fn produce_with(
     ledger
 }
 
-async fn until_all_readable(broker: &TestBroker) {
+async fn until_all_readable(broker: &Harness) {
     until_async("everything stored can be pulled", async || {
-        broker.state().store.dispatch_behind_bytes() == 0
+        broker.broker.store.dispatch_behind_bytes() == 0
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn synchronous_flush_answers_every_send_of_many_producers() {
-    let broker = TestBroker::start_with(&["flushDiskType=SYNC_FLUSH"]).await;
+    let broker = Harness::start(&["flushDiskType=SYNC_FLUSH"]).await;
     let ledger = produce_with(&broker, 8, 100, 1_000).await;
-    let log = broker.state().store.log();
+    let log = broker.broker.store.log();
     assert_eq!(log.flushed_offset(), log.max_offset());
     until_all_readable(&broker).await;
     drain(&broker, "G", &ledger).await;
@@ -148,14 +149,14 @@ async fn synchronous_flush_answers_every_send_of_many_producers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_message_is_lost_at_the_end_of_a_log_file() {
     for flush in ["flushDiskType=ASYNC_FLUSH", "flushDiskType=SYNC_FLUSH"] {
-        let mut broker = TestBroker::start_with(&["mappedFileSizeCommitLog=262144", flush]).await;
+        let mut broker = Harness::start(&["mappedFileSizeCommitLog=262144", flush]).await;
         let ledger = produce_with(&broker, 4, 150, 4_000).await;
         until_all_readable(&broker).await;
         drain(&broker, "G", &ledger).await;
-        broker.local.restart().await;
+        broker = broker.restart().await;
         drain(&broker, "H", &ledger).await;
         no_faults(&ledger, &["G", "H"]);
-        let folder = &broker.state().config.get().store.store_path_commit_log;
+        let folder = &broker.broker.config.get().store.store_path_commit_log;
         assert!(std::fs::read_dir(folder).unwrap().count() >= 9);
     }
 }
@@ -205,7 +206,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
         .ok()
         .and_then(|s| s.parse().ok());
     let end = Instant::now() + Duration::from_secs(soak.unwrap_or(3));
-    let mut broker = TestBroker::start().await;
+    let mut broker = Harness::start(&[]).await;
     let mut setup = broker.connect().await;
     ok(&setup.create_topic("T", QUEUES, QUEUES, 6).await);
     let ledger = Arc::new(Mutex::new(GroupLedgers::default()));
@@ -215,7 +216,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
         for queue in 0..QUEUES {
             let (ledger, done) = (ledger.clone(), done.clone());
             consumers.push(tokio::spawn(consume(
-                broker.addr(),
+                broker.socket_addr(),
                 group,
                 queue,
                 crash_every,
@@ -228,7 +229,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
     while Instant::now() < end {
         let producing = (0..2).map(|p| {
             tokio::spawn(produce(
-                broker.addr(),
+                broker.socket_addr(),
                 format!("p{p}r{round}"),
                 50,
                 200,
@@ -247,7 +248,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
         consumer.await.unwrap();
     }
     drain(&broker, "Lagging", &ledger).await;
-    broker.local.restart().await;
+    broker = broker.restart().await;
     drain(&broker, "AfterRestart", &ledger).await;
     no_faults(&ledger, &["Steady", "Crashing", "Lagging", "AfterRestart"]);
     println!("{} messages", ledger.lock().count());

@@ -1,105 +1,30 @@
-//! A broker in this process with a free port and its own store; requests to it; and a client that reads and writes plain frames.
+//! A plain TCP connection to a broker, for tests that control single frames, their order, or when the connection closes. Also has
+//! builders for the requests of these tests, and checks for the answers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minimq_broker::{Broker, Environment};
-use minimq_common::clock::{Clock, ManualTime};
-use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::message::{MessageView, split_records};
+use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, sys_flag::pull as pull_flag};
-use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, LocalBroker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longer than any answer should take.
-pub const LONG: Duration = Duration::from_secs(20);
-
-/// Where a manual clock stands at first, ms since 1970.
-pub const START_MS: i64 = 1_800_000_000_000;
-
-/// An environment whose clock moves only by hand.
-pub fn manual_time() -> (Environment, ManualTime) {
-    let (clock, time) = Clock::manual(START_MS);
-    let mut environment = Environment::default();
-    environment.clock = clock;
-    (environment, time)
-}
-
-/// The broker `b0` of cluster `C1`.
-pub struct TestBroker {
-    pub local: LocalBroker,
-    _folder: TemporaryFolder,
-}
-
-impl TestBroker {
-    pub async fn start() -> Self {
-        Self::start_with(&[]).await
-    }
-
-    /// Starts it with additional settings `key=value`.
-    pub async fn start_with(settings: &[&str]) -> Self {
-        Self::start_in(Environment::default(), settings).await
-    }
-
-    pub async fn start_in(environment: Environment, settings: &[&str]) -> Self {
-        let folder = TemporaryFolder::new().unwrap();
-        let keys = Keys::broker(folder.path()).with([
-            "brokerClusterName=C1",
-            "brokerName=b0",
-            "mappedFileSizeCommitLog=33554432",
-        ]);
-        let mut local = LocalBroker::new(keys.with(settings));
-        local.environment = environment;
-        local.open().await;
-        Self {
-            local,
-            _folder: folder,
-        }
-    }
-
-    pub fn addr(&self) -> SocketAddr {
-        self.local.addr()
-    }
-
-    pub fn state(&self) -> &Broker {
-        self.local.state()
-    }
-
-    /// Number of open connections.
-    pub fn connections(&self) -> usize {
-        self.local.running().server().connection_count()
-    }
-
-    pub async fn connect(&self) -> Wire {
-        Wire::connect(self.addr()).await
-    }
-
-    /// Waits until a queue has this many messages.
-    pub async fn until_readable(&self, topic: &str, queue_id: i32, count: i64) {
-        until_async("all messages can be pulled", async || {
-            let reader = self.state().store.reader();
-            reader.max_offset(topic, queue_id).get() >= count
-        })
-        .await;
-    }
-}
+use super::{TIMEOUT, records};
 
 /// A plain connection that sends and receives frames.
-pub struct Wire {
-    pub stream: TcpStream,
+pub(crate) struct Wire {
+    pub(crate) stream: TcpStream,
     buffer: BytesMut,
     opaque: i32,
 }
 
 impl Wire {
-    pub async fn connect(addr: SocketAddr) -> Self {
+    pub(crate) async fn connect(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).await.unwrap();
         stream.set_nodelay(true).unwrap();
         Self {
@@ -110,7 +35,7 @@ impl Wire {
     }
 
     /// Sends a request with a new request number, and returns that number.
-    pub async fn write(&mut self, command: &Command) -> i32 {
+    pub(crate) async fn write(&mut self, command: &Command) -> i32 {
         self.opaque += 1;
         let mut command = command.clone();
         command.opaque = self.opaque;
@@ -119,7 +44,7 @@ impl Wire {
     }
 
     /// The next frame. `None` if the broker has closed the connection.
-    pub async fn next(&mut self) -> Option<Command> {
+    pub(crate) async fn next(&mut self) -> Option<Command> {
         let next = async {
             loop {
                 if let Check::Whole { len } = frame::check(&self.buffer, MAX_FRAME_LEN).unwrap() {
@@ -131,18 +56,18 @@ impl Wire {
                 }
             }
         };
-        tokio::time::timeout(LONG, next)
+        tokio::time::timeout(TIMEOUT, next)
             .await
             .expect("an answer, or the end, within 20 s")
     }
 
     /// Sends a request and returns its answer. Skips requests that the broker sends in between.
-    pub async fn call(&mut self, command: &Command) -> Command {
+    pub(crate) async fn call(&mut self, command: &Command) -> Command {
         let opaque = self.write(command).await;
         self.answer(opaque).await
     }
 
-    pub async fn answer(&mut self, opaque: i32) -> Command {
+    pub(crate) async fn answer(&mut self, opaque: i32) -> Command {
         loop {
             let answer = self.next().await.expect("the connection stays open");
             if answer.is_response() {
@@ -153,7 +78,7 @@ impl Wire {
     }
 
     /// Whether the broker sends nothing for this long.
-    pub async fn is_silent(&mut self, time: Duration) -> bool {
+    pub(crate) async fn is_silent(&mut self, time: Duration) -> bool {
         let mut byte = [0; 1];
         self.buffer.is_empty()
             && tokio::time::timeout(time, self.stream.peek(&mut byte))
@@ -161,15 +86,21 @@ impl Wire {
                 .is_err()
     }
 
-    pub async fn send(&mut self, send: &Send<'_>) -> Command {
+    pub(crate) async fn send(&mut self, send: &Send<'_>) -> Command {
         self.call(&send.command()).await
     }
 
-    pub async fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
+    pub(crate) async fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
         Pulled::of(self.call(&pull.command()).await)
     }
 
-    pub async fn create_topic(&mut self, topic: &str, read: i32, write: i32, perm: i32) -> Command {
+    pub(crate) async fn create_topic(
+        &mut self,
+        topic: &str,
+        read: i32,
+        write: i32,
+        perm: i32,
+    ) -> Command {
         let number = |n: i32| n.to_string();
         let request = Command::request(request::UPDATE_AND_CREATE_TOPIC)
             .with_ext("topic", topic)
@@ -182,13 +113,13 @@ impl Wire {
     }
 
     /// One consumer of a group, with its subscriptions: topics and expressions.
-    pub async fn heartbeat(&mut self, client: &str, consumer: &Consumer<'_>) -> Command {
+    pub(crate) async fn heartbeat(&mut self, client: &str, consumer: &Consumer<'_>) -> Command {
         let body = consumer.heartbeat(client);
         self.call(&Command::request(request::HEART_BEAT).with_body(body))
             .await
     }
 
-    pub async fn consumers(&mut self, group: &str) -> Command {
+    pub(crate) async fn consumers(&mut self, group: &str) -> Command {
         let request =
             Command::request(request::GET_CONSUMER_LIST_BY_GROUP).with_ext("consumerGroup", group);
         self.call(&request).await
@@ -197,14 +128,14 @@ impl Wire {
 
 /// The data of a consumer in heartbeats.
 #[derive(Clone, Copy)]
-pub struct Consumer<'a> {
-    pub group: &'a str,
-    pub broadcasting: bool,
-    pub topics: &'a [(&'a str, &'a str)],
+pub(crate) struct Consumer<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) broadcasting: bool,
+    pub(crate) topics: &'a [(&'a str, &'a str)],
 }
 
 impl Consumer<'_> {
-    pub fn heartbeat(&self, client: &str) -> String {
+    pub(crate) fn heartbeat(&self, client: &str) -> String {
         let subscriptions: Vec<_> = self
             .topics
             .iter()
@@ -235,19 +166,19 @@ impl Consumer<'_> {
 
 /// A send request.
 #[derive(Clone, Copy)]
-pub struct Send<'a> {
-    pub topic: &'a str,
-    pub queue_id: i32,
-    pub body: &'a [u8],
-    pub properties: &'a str,
+pub(crate) struct Send<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) queue_id: i32,
+    pub(crate) body: &'a [u8],
+    pub(crate) properties: &'a str,
     /// Whether this is a batch, which has its own request code.
-    pub batch: bool,
+    pub(crate) batch: bool,
     /// How often the message was consumed before.
-    pub reconsumed: i32,
+    pub(crate) reconsumed: i32,
 }
 
 impl<'a> Send<'a> {
-    pub fn new(topic: &'a str, queue_id: i32, body: &'a [u8]) -> Self {
+    pub(crate) fn new(topic: &'a str, queue_id: i32, body: &'a [u8]) -> Self {
         Self {
             topic,
             queue_id,
@@ -258,12 +189,12 @@ impl<'a> Send<'a> {
         }
     }
 
-    pub fn with(mut self, properties: &'a str) -> Self {
+    pub(crate) fn with(mut self, properties: &'a str) -> Self {
         self.properties = properties;
         self
     }
 
-    pub fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let header = SendMessageRequest {
             producer_group: "P",
             topic: self.topic,
@@ -291,7 +222,7 @@ impl<'a> Send<'a> {
 }
 
 /// The body of a batch of messages with their properties.
-pub fn batch_body(messages: &[(&[u8], &str)]) -> Vec<u8> {
+pub(crate) fn batch_body(messages: &[(&[u8], &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (body, properties) in messages {
         let record = BatchRecord {
@@ -306,21 +237,21 @@ pub fn batch_body(messages: &[(&[u8], &str)]) -> Vec<u8> {
 
 /// A pull request. It contains the subscription unless that is `None`.
 #[derive(Clone, Copy)]
-pub struct Pull<'a> {
-    pub group: &'a str,
-    pub topic: &'a str,
-    pub queue_id: i32,
-    pub offset: i64,
-    pub max_count: i32,
-    pub subscription: Option<&'a str>,
+pub(crate) struct Pull<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a str,
+    pub(crate) queue_id: i32,
+    pub(crate) offset: i64,
+    pub(crate) max_count: i32,
+    pub(crate) subscription: Option<&'a str>,
     /// How long the broker may hold the pull.
-    pub suspend_ms: Option<i64>,
+    pub(crate) suspend_ms: Option<i64>,
     /// The offset to commit with the pull.
-    pub commit: Option<i64>,
+    pub(crate) commit: Option<i64>,
 }
 
 impl<'a> Pull<'a> {
-    pub fn new(topic: &'a str, queue_id: i32, offset: i64) -> Self {
+    pub(crate) fn new(topic: &'a str, queue_id: i32, offset: i64) -> Self {
         Self {
             group: "G",
             topic,
@@ -333,7 +264,7 @@ impl<'a> Pull<'a> {
         }
     }
 
-    pub fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let bit = |set: bool, bit: i32| if set { bit } else { 0 };
         let header = PullMessageRequest {
             consumer_group: self.group,
@@ -358,17 +289,17 @@ impl<'a> Pull<'a> {
 
 /// The answer of a pull.
 #[derive(Debug)]
-pub struct Pulled {
-    pub code: i32,
-    pub next: i64,
-    pub min: i64,
-    pub max: i64,
-    pub remark: String,
-    pub messages: Vec<MessageView>,
+pub(crate) struct Pulled {
+    pub(crate) code: i32,
+    pub(crate) next: i64,
+    pub(crate) min: i64,
+    pub(crate) max: i64,
+    pub(crate) remark: String,
+    pub(crate) messages: Vec<MessageView>,
 }
 
 impl Pulled {
-    pub fn of(answer: Command) -> Self {
+    pub(crate) fn of(answer: Command) -> Self {
         assert!(answer.is_response());
         let number = |field| {
             answer
@@ -382,25 +313,23 @@ impl Pulled {
             min: number("minOffset"),
             max: number("maxOffset"),
             remark: answer.remark().to_owned(),
-            messages: split_records(answer.body.clone())
-                .map(|record| record.unwrap())
-                .collect(),
+            messages: records(&answer),
         }
     }
 
     /// Code, next, min and max offset.
-    pub fn numbers(&self) -> (i32, i64, i64, i64) {
+    pub(crate) fn numbers(&self) -> (i32, i64, i64, i64) {
         (self.code, self.next, self.min, self.max)
     }
 
-    pub fn bodies(&self) -> Vec<String> {
+    pub(crate) fn bodies(&self) -> Vec<String> {
         let text = |m: &MessageView| String::from_utf8_lossy(m.body()).into_owned();
         self.messages.iter().map(text).collect()
     }
 }
 
 /// A header field as a number.
-pub fn number(answer: &Command, field: &str) -> i64 {
+pub(crate) fn number(answer: &Command, field: &str) -> i64 {
     let value = answer.ext.get(field);
     value
         .unwrap_or_else(|| panic!("no {field} in {answer:?}"))
@@ -410,13 +339,13 @@ pub fn number(answer: &Command, field: &str) -> i64 {
 
 /// Asserts an answer's code.
 #[track_caller]
-pub fn has_code(answer: &Command, code: i32) {
+pub(crate) fn has_code(answer: &Command, code: i32) {
     assert!(answer.is_response(), "{answer:?}");
     assert_eq!(answer.code, code, "{:?}", answer.remark());
 }
 
 /// Asserts success.
 #[track_caller]
-pub fn ok(answer: &Command) {
+pub(crate) fn ok(answer: &Command) {
     has_code(answer, response::SUCCESS);
 }

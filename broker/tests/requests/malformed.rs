@@ -6,12 +6,13 @@ use minimq_protocol::Command;
 use minimq_protocol::SerializeType;
 use minimq_protocol::code::response;
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 /// An unknown code is answered 3, unless it is one-way.
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_codes_are_answered_unless_one_way() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     let answer = wire.call(&Command::request(9999)).await;
     has_code(&answer, response::REQUEST_CODE_NOT_SUPPORTED);
@@ -28,7 +29,7 @@ async fn unknown_codes_are_answered_unless_one_way() {
 async fn requests_without_their_fields_are_refused() {
     const CODES: [i32; 14] = [10, 310, 11, 12, 14, 15, 29, 30, 36, 37, 41, 34, 103, 215];
     const END_TRANSACTION: i32 = 37;
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
         for code in CODES {
@@ -83,7 +84,7 @@ async fn requests_without_their_fields_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn json_headers_without_ext_fields_are_refused_and_not_dropped() {
     use tokio::io::AsyncWriteExt;
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for (opaque, fields) in [
         (1, ""),
@@ -107,7 +108,7 @@ async fn json_headers_without_ext_fields_are_refused_and_not_dropped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_of_other_clients_are_understood() {
     use tokio::io::AsyncWriteExt;
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 1, 1, 6).await);
     let header = r#"{"code":30,"flag":0,"language":"KLINGON","opaque":7,"serializeTypeCurrentRPC":"JSON",
@@ -138,7 +139,7 @@ async fn headers_of_other_clients_are_understood() {
 /// Properties come out as Java reads them, whatever separators stand among them.
 #[tokio::test(flavor = "multi_thread")]
 async fn separators_inside_properties_do_not_merge_them() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for (at, (sent, expected)) in [
         (
@@ -163,7 +164,7 @@ async fn separators_inside_properties_do_not_merge_them() {
 /// Heartbeats of other clients lack members or carry texts we do not know.
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_without_optional_fields_are_accepted_and_damaged_ones_refused() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     let odd = r#"{"clientID":"x","consumerDataSet":[{"groupName":"Odd","consumeType":"CONSUME_SOMEHOW",
         "consumeFromWhere":"FROM_NOWHERE","subscriptionDataSet":[{"topic":"T","subString":"*"}]}]}"#;

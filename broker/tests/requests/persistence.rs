@@ -6,7 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 
-use super::support::*;
+use super::support::wire::*;
+use super::support::{Harness, manual_time};
 
 fn offset_request(code: i32) -> Command {
     Command::request(code)
@@ -17,7 +18,7 @@ fn offset_request(code: i32) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_topics_groups_and_messages_survive_a_restart() {
-    let mut broker = TestBroker::start().await;
+    let mut broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("Made", 3, 2, 4).await);
     for i in 0..5 {
@@ -31,16 +32,16 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
     let commit = offset_request(request::UPDATE_CONSUMER_OFFSET).with_ext("commitOffset", "3");
     ok(&wire.call(&commit).await);
     drop(wire);
-    broker.local.restart().await;
+    broker = broker.restart().await;
     let mut wire = broker.connect().await;
     let query = offset_request(request::QUERY_CONSUMER_OFFSET);
     assert_eq!(number(&wire.call(&query).await, "offset"), 3);
-    let made = broker.state().topics.get("Made").unwrap();
+    let made = broker.broker.topics.get("Made").unwrap();
     assert_eq!(
         (made.read_queue_nums, made.write_queue_nums, made.perm),
         (3, 2, 4)
     );
-    let strict = broker.state().groups.get("Strict").unwrap();
+    let strict = broker.broker.groups.get("Strict").unwrap();
     assert_eq!((strict.consume_enable, strict.retry_max_times), (false, 3));
     let pulled = wire.pull(&Pull::new("T", 0, 3)).await;
     assert_eq!(pulled.bodies(), ["m3", "m4"]);
@@ -59,19 +60,19 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
     let (environment, time) = manual_time();
-    let mut broker = TestBroker::start_in(environment, &["messageDelayLevel=1s 3s"]).await;
+    let mut broker = Harness::start_with(environment, &["messageDelayLevel=1s 3s"]).await;
     let mut wire = broker.connect().await;
     ok(&wire
         .send(&Send::new("T", 2, b"late").with("DELAY\u{1}2\u{2}k\u{1}v"))
         .await);
     drop(wire);
-    broker.local.restart().await;
-    let reader = |broker: &TestBroker| broker.state().store.reader().max_offset("T", 2).get();
+    broker = broker.restart().await;
+    let reader = |broker: &Harness| broker.broker.store.reader().max_offset("T", 2).get();
     time.advance(Duration::from_millis(2_999));
-    broker.local.settle().await;
+    broker.settle().await;
     assert_eq!(reader(&broker), 0, "not before its time");
     time.advance(Duration::from_millis(1));
-    broker.local.settle().await;
+    broker.settle().await;
     assert_eq!(reader(&broker), 1, "at its time");
     let mut wire = broker.connect().await;
     let pulled = wire.pull(&Pull::new("T", 2, 0)).await;
@@ -80,14 +81,14 @@ async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
     assert_eq!(message.properties().get("k"), Some("v"));
     assert_eq!(message.topic(), "T");
     drop(wire);
-    broker.local.restart().await;
+    broker = broker.restart().await;
     let mut wire = broker.connect().await;
     // Another one behind it in the same level shows that the level was gone through again.
     ok(&wire
         .send(&Send::new("T", 3, b"second").with("DELAY\u{1}2"))
         .await);
     time.advance(Duration::from_secs(3));
-    broker.local.settle().await;
+    broker.settle().await;
     broker.until_readable("T", 3, 1).await;
     assert_eq!(reader(&broker), 1);
 }
@@ -95,7 +96,7 @@ async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
 /// Under light load a delayed message is due within a few ms of its time; the broker does not look only now and then.
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_messages_are_on_time() {
-    let broker = TestBroker::start_with(&["messageDelayLevel=1s"]).await;
+    let broker = Harness::start(&["messageDelayLevel=1s"]).await;
     let mut wire = broker.connect().await;
     let mut late = Vec::new();
     for i in 0..3 {
@@ -126,15 +127,9 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
         "messageDelayLevel=2s",
     ];
     let (environment, time) = manual_time();
-    let broker = TestBroker::start_in(environment, &settings).await;
+    let broker = Harness::start_with(environment, &settings).await;
     // There is no third file as long as a folder has its name.
-    let root = broker
-        .state()
-        .config
-        .get()
-        .store
-        .store_path_root_dir
-        .clone();
+    let root = broker.broker.config.get().store.store_path_root_dir.clone();
     let third = root.join(format!("commitlog/{:020}", 2 * FILE));
     std::fs::create_dir(&third).unwrap();
     let mut wire = broker.connect().await;
@@ -147,13 +142,13 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
         ok(&wire.send(&send).await);
     }
     time.advance(Duration::from_secs(2));
-    let refused = &broker.state().store.log_store().counters().refused_messages;
+    let refused = &broker.broker.store.log_store().counters().refused_messages;
     until_async("a delayed message finds no room", async || {
         refused.load(std::sync::atomic::Ordering::Relaxed) > 0
     })
     .await;
     broker.until_readable("T", 0, 1).await;
-    let count = || broker.state().store.reader().max_offset("T", 0).get();
+    let count = || broker.broker.store.reader().max_offset("T", 0).get();
     assert!((1..19).contains(&count()), "{} have room", count());
     std::fs::remove_dir(&third).unwrap();
     broker.until_readable("T", 0, 20).await;

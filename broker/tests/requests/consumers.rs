@@ -4,7 +4,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     Consumer {
@@ -17,7 +18,7 @@ fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
 /// If members have different subscriptions, each heartbeat replaces the subscription of the group. All remain members.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let (mut a, mut b) = (broker.connect().await, broker.connect().await);
     for topic in ["G1", "G2"] {
         ok(&a.create_topic(topic, 4, 4, 6).await);
@@ -51,7 +52,7 @@ async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
 /// Members are notified when others join or leave, also by a closed connection. Two changes at the same time cause one notification.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_notified_when_others_join_or_leave() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let (mut a, mut b) = (broker.connect().await, broker.connect().await);
     let topics = [("G1", "*")];
     ok(&a.heartbeat("a", &subscribed(&topics)).await);
@@ -66,7 +67,7 @@ async fn members_are_notified_when_others_join_or_leave() {
     assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
     drop(b);
     until_async("the member that left is gone", async || {
-        broker.state().clients.members_of("CG1").len() == 1
+        broker.broker.clients.members_of("CG1").len() == 1
     })
     .await;
     assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
@@ -92,7 +93,7 @@ async fn locked(wire: &mut Wire, client: &str, group: &str) -> usize {
 /// A queue has one owner in each group, and only the owner can unlock it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_lock_has_one_owner_in_each_group() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     assert_eq!(locked(&mut wire, "c1", "G").await, 2);
     assert_eq!(locked(&mut wire, "c2", "G").await, 0);
@@ -115,7 +116,7 @@ async fn a_queue_lock_has_one_owner_in_each_group() {
 /// Requests of one connection take effect in their order, even if the client does not wait for the answers in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut owner = broker.connect().await;
     let mut next = broker.connect().await;
     for round in 0..200 {
@@ -127,7 +128,7 @@ async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
             .await;
         ok(&owner.answer(lock).await);
         ok(&owner.answer(unlock).await);
-        assert_eq!(broker.state().locks.snapshot(), [], "round {round}");
+        assert_eq!(broker.broker.locks.snapshot(), [], "round {round}");
         assert_eq!(locked(&mut next, "c2", "G").await, 2, "round {round}");
         ok(&next
             .call(&queues(request::UNLOCK_BATCH_MQ, "c2", "G"))

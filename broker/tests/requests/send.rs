@@ -6,12 +6,13 @@ use minimq_protocol::properties::name as property;
 use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 /// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a number is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn delay_levels_out_of_range_do_not_lose_messages() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire
         .send(&Send::new("T", 0, b"late").with("DELAY\u{1}19\u{2}"))
@@ -43,7 +44,7 @@ async fn delay_levels_out_of_range_do_not_lose_messages() {
 /// The stored properties, which include the cluster's name, may have 32,767 bytes, in single messages and in batches.
 #[tokio::test(flavor = "multi_thread")]
 async fn properties_of_the_greatest_length_are_stored() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     let added = "\u{2}CLUSTER\u{1}C1";
     for (length, code) in [
@@ -68,7 +69,7 @@ async fn properties_of_the_greatest_length_are_stored() {
 /// Each message of a batch keeps its own properties, whether or not they end with a separator.
 #[tokio::test(flavor = "multi_thread")]
 async fn batched_messages_keep_their_own_properties() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for (round, end) in ["", "\u{2}"].iter().enumerate() {
         let texts: Vec<String> = (0..3)
@@ -111,7 +112,7 @@ async fn batched_messages_keep_their_own_properties() {
 /// When a topic gets fewer queues, the removed ones can still be read if it has more read queues than write queues.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_loses_its_write_queues_before_its_read_queues() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("S", 8, 8, 6).await);
     for queue in 0..8 {
@@ -136,7 +137,7 @@ async fn a_topic_loses_its_write_queues_before_its_read_queues() {
 /// The size limit applies to the body, which may be empty. It can be changed at run time.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_size_limit_is_that_of_the_body() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&["mappedFileSizeCommitLog=33554432"]).await;
     let mut wire = broker.connect().await;
     let body = vec![b'x'; 4_194_305];
     ok(&wire.send(&Send::new("T", 0, &body[1..])).await);
@@ -158,7 +159,7 @@ async fn the_size_limit_is_that_of_the_body() {
 /// A topic name may have 127 letters, digits and certain other characters. Creating a topic and sending to it check the same rules.
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_names_are_checked_alike_when_created_and_sent_to() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic(&"a".repeat(127), 4, 4, 6).await);
     ok(&wire.send(&Send::new(&"a".repeat(127), 0, b"m")).await);
@@ -176,7 +177,7 @@ async fn topic_names_are_checked_alike_when_created_and_sent_to() {
 /// Several sends that arrive together are each checked against their own topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("wide", 4, 4, 6).await);
     ok(&wire.create_topic("narrow", 1, 1, 6).await);
@@ -211,7 +212,7 @@ async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available() {
     // If the broker waited for a slave, the send would get no answer.
-    let broker = TestBroker::start_with(&["brokerRole=SYNC_MASTER", "slaveTimeout=3600000"]).await;
+    let broker = Harness::start(&["brokerRole=SYNC_MASTER", "slaveTimeout=3600000"]).await;
     let mut wire = broker.connect().await;
     ok(&wire
         .send(&Send::new("T", 0, b"warm").with("WAIT\u{1}false"))
@@ -227,7 +228,7 @@ async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available(
 /// One-way sends are stored without an answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_way_sends_are_stored_without_an_answer() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for _ in 0..10 {
         let mut send = Send::new("T", 0, b"m").command();
@@ -243,7 +244,7 @@ async fn one_way_sends_are_stored_without_an_answer() {
 /// Messages are dispatched after their answers are written. They are also dispatched if the sender has disconnected before.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 1, 1, 6).await);
     for _ in 0..100 {
@@ -255,7 +256,7 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     }
     // Connections are accepted in order: after this answer, none of the others still waits for that.
     ok(&broker.connect().await.create_topic("Last", 1, 1, 6).await);
-    let state = broker.state();
+    let state = &broker.broker;
     until_async("all connections are gone", async || {
         broker.connections() == 1 && state.store.dispatch_behind_bytes() == 0
     })
@@ -269,7 +270,7 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
 /// A message that a consumer sends back is delivered again through the retry topic. In the end it becomes a dead letter.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sent_back_are_retried_and_then_become_dead_letters() {
-    let broker = TestBroker::start_with(&["messageDelayLevel=0s 0s 0s 0s 0s"]).await;
+    let broker = Harness::start(&["messageDelayLevel=0s 0s 0s 0s 0s"]).await;
     let mut wire = broker.connect().await;
     ok(&wire
         .send(&Send::new("T", 0, b"hard").with("TAGS\u{1}t"))

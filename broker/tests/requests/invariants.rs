@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use minimq_testkit::Ledger;
 
 /// Topic and queue.
-pub type Queue = (String, i32);
+pub(crate) type Queue = (String, i32);
 /// Queue and offset.
 type Place = (Queue, i64);
 
 #[derive(Debug, Default)]
-pub struct GroupLedgers {
+pub(crate) struct GroupLedgers {
     /// The bodies.
     acknowledged: BTreeMap<Place, String>,
     /// The last offset that was acknowledged to each producer on each queue.
@@ -24,7 +24,7 @@ pub struct GroupLedgers {
 
 impl GroupLedgers {
     /// Records an acknowledged send of `producer`.
-    pub fn acknowledged(&mut self, producer: &str, queue: &Queue, offset: i64, body: &str) {
+    pub(crate) fn acknowledged(&mut self, producer: &str, queue: &Queue, offset: i64, body: &str) {
         let known = self
             .acknowledged
             .insert((queue.clone(), offset), body.to_owned());
@@ -45,7 +45,7 @@ impl GroupLedgers {
     }
 
     /// Records a delivery to a consumer of `group`.
-    pub fn delivered(&mut self, group: &str, queue: &Queue, offset: i64, body: &str) {
+    pub(crate) fn delivered(&mut self, group: &str, queue: &Queue, offset: i64, body: &str) {
         let message = ((queue.clone(), offset), body.to_owned());
         self.groups
             .entry(group.to_owned())
@@ -54,12 +54,12 @@ impl GroupLedgers {
     }
 
     /// Number of acknowledged messages.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.acknowledged.len()
     }
 
     /// All violations.
-    pub fn faults(&self, groups: &[&str]) -> Vec<String> {
+    pub(crate) fn faults(&self, groups: &[&str]) -> Vec<String> {
         let mut faults = self.faults.clone();
         for group in groups {
             let mut ledger = self.groups.get(*group).cloned().unwrap_or_default();

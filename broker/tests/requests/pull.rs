@@ -3,9 +3,10 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
-async fn fill(wire: &mut Wire, broker: &TestBroker, topic: &str, count: usize, body: &[u8]) {
+async fn fill(wire: &mut Wire, broker: &Harness, topic: &str, count: usize, body: &[u8]) {
     for _ in 0..count {
         ok(&wire.send(&Send::new(topic, 0, body)).await);
     }
@@ -15,7 +16,7 @@ async fn fill(wire: &mut Wire, broker: &TestBroker, topic: &str, count: usize, b
 /// An offset outside the queue is corrected, never to the queue's start from behind its end.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_outside_the_queue_are_corrected() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     fill(&mut wire, &broker, "T", 10, b"m").await;
     for (offset, expected) in [
@@ -37,7 +38,7 @@ async fn offsets_outside_the_queue_are_corrected() {
 /// Every check of permissions and existence has its own code.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_code_of_a_refused_pull_names_the_reason() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 4, 4, 6).await);
     ok(&wire.create_topic("WriteOnly", 4, 4, 2).await);
@@ -88,7 +89,7 @@ async fn the_code_of_a_refused_pull_names_the_reason() {
 /// The budgets of bytes and counts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_respects_the_limits_of_count_and_bytes() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     fill(&mut wire, &broker, "Large", 5, &vec![b'x'; 100_000]).await;
     let pulled = wire.pull(&Pull::new("Large", 0, 0)).await;
@@ -116,7 +117,7 @@ async fn a_pull_respects_the_limits_of_count_and_bytes() {
 /// What a filter leaves out still moves the offset on.
 #[tokio::test(flavor = "multi_thread")]
 async fn filtered_pulls_make_progress() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for i in 0..10 {
         let properties = format!("TAGS\u{1}{}\u{2}", if i % 2 == 0 { "A" } else { "B" });
@@ -175,7 +176,7 @@ async fn filtered_pulls_make_progress() {
 /// A pull whose commit bit is set commits its group's offset; one without does not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_commits_the_offset_that_it_contains() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     fill(&mut wire, &broker, "T", 3, b"m").await;
     let query = Command::request(request::QUERY_CONSUMER_OFFSET)

@@ -6,7 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 
-use super::support::*;
+use super::support::Harness;
+use super::support::wire::*;
 
 const CONNECTIONS: usize = 20;
 const QUEUES: usize = 8;
@@ -25,7 +26,7 @@ fn subscription(i: usize) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_wakes_exactly_the_pulls_it_matches() {
     let pulls = 10_000;
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut sender = broker.connect().await;
     ok(&sender.create_topic("T", 8, 8, 6).await);
     let mut wires = Vec::new();
@@ -45,7 +46,7 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
         opaques.push((opaque, i));
     }
     until_async("all pulls are held", async || {
-        broker.state().held.len() == pulls
+        broker.broker.held.len() == pulls
     })
     .await;
     let matches = |i: usize| i % QUEUES == 3 && (i % TAGS == 5 || i.is_multiple_of(13));
@@ -79,7 +80,7 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
     }
     let matching = (0..pulls).filter(|i| matches(*i)).count();
     assert!(matching > pulls / QUEUES / TAGS);
-    let held = broker.state().held.len();
+    let held = broker.broker.held.len();
     assert!(
         held == pulls - matching || begin.elapsed() > Duration::from_secs(5),
         "{held} still wait, {matching} of {pulls} match"
@@ -90,7 +91,7 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
 /// A pull is answered with code 19 at its timeout. The pulls of a closed connection are dropped.
 #[tokio::test(flavor = "multi_thread")]
 async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 4, 4, 6).await);
     let pull = |ms| Pull {
@@ -105,25 +106,25 @@ async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     for _ in 0..5 {
         other.write(&pull(60_000).command()).await;
     }
-    until_async("five wait", async || broker.state().held.len() == 5).await;
+    until_async("five wait", async || broker.broker.held.len() == 5).await;
     drop(other);
-    until_async("none waits", async || broker.state().held.is_empty()).await;
+    until_async("none waits", async || broker.broker.held.is_empty()).await;
 }
 
-async fn hold(broker: &TestBroker, wire: &mut Wire, pull: Pull<'_>) -> i32 {
+async fn hold(broker: &Harness, wire: &mut Wire, pull: Pull<'_>) -> i32 {
     let pull = Pull {
         suspend_ms: Some(15_000),
         ..pull
     };
     let opaque = wire.write(&pull.command()).await;
-    until_async("the pull is held", async || broker.state().held.len() == 1).await;
+    until_async("the pull is held", async || broker.broker.held.len() == 1).await;
     opaque
 }
 
 /// A held pull is answered according to the group's subscription at that moment, not to the one when the pull arrived.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_answered_by_the_current_subscription() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let (mut wire, mut pulling) = (broker.connect().await, broker.connect().await);
     ok(&wire.create_topic("T", 1, 1, 6).await);
     let heartbeat = |tag, version| {
@@ -158,7 +159,7 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
 /// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with messages.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let (mut wire, mut pulling) = (broker.connect().await, broker.connect().await);
     for (topic, code, remark) in [
         ("WriteOnly", response::NO_PERMISSION, "the topic[WriteOnly]"),
@@ -195,7 +196,7 @@ async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
 /// A pull is answered even if its message arrives at the moment when the broker begins to hold the pull.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_arrives_while_a_pull_begins_to_wait_wakes_it() {
-    let broker = TestBroker::start().await;
+    let broker = Harness::start(&[]).await;
     let mut producer = broker.connect().await;
     ok(&producer.create_topic("T", 1, 1, 6).await);
     let mut consumer = broker.connect().await;
