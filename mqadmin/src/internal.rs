@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-pub use crate::commands::cluster_catalog::join_catalog;
+pub use crate::commands::nouns::cluster_catalog::join_catalog;
+pub use crate::connection::credentials::password_in_file;
 use crate::console::Console;
-pub use crate::credentials::password_in_file;
 
 /// As [`Console::start_with`] or [`Console::start_with_login`], on any address.
 ///

@@ -1,62 +1,54 @@
 //! `mqadmin`: the tool for administrators, with the commands and option letters of the stock tool.
 //!
-//! A command consists of a `command::CommandSpec` (name, example), a clap `Args` struct with its options, and a function that returns a
-//! `report::Report`: tables for people, JSON for scripts. To read the code, begin with `run`, continue with `context`, then read the
-//! files in `commands`. Commands and console read the cluster through `queries`, and share the changes in `operations`.
+//! A command consists of a `CommandSpec` (name, example), a clap `Args` struct with its options, and a function that returns a
+//! `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read `syntax/command.rs`,
+//! `connection/context.rs` and `commands/nouns/topic.rs`.
+//!
+//! Each module imports only those below it:
+//!
+//! | module | job |
+//! |---|---|
+//! | `cli` | finds and runs the command, and prints help |
+//! | `console` | the web console |
+//! | `commands` | `nouns` (`topic create`), and the flat commands of `rocketmq` (`updateTopic`) and `minimq` (`backup`) |
+//! | `syntax` | the declaration of a command, and its parser |
+//! | `operations` | the changes to a cluster that commands and the console share |
+//! | `queries` | the reads that they share |
+//! | `connection` | the client, credentials, TLS, and the choice of brokers |
+//! | `options` | shared options and the parsers of their values |
+//! | `output` | reports, tables and formatting |
+//! | `failure` | errors, their wording and their exit statuses |
+//! | `dialect` | the plain words that replace RocketMQ's terms on a terminal |
 #![forbid(unsafe_code)]
 // `report` prints, and escapes what users have written.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod arguments;
-mod cause;
-mod columns;
-mod command;
-mod command_list;
+mod cli;
 mod commands;
-mod common_args;
 mod compat;
+mod connection;
 #[cfg(feature = "console")]
 mod console;
 #[cfg(not(feature = "console"))]
 #[path = "no_console.rs"]
 mod console;
-mod context;
-mod credentials;
 mod dialect;
-mod dispatch;
 mod failure;
-mod help;
-mod idle_options;
 #[doc(hidden)]
 pub mod internal;
 mod operations;
-mod option_names;
-mod parse;
-mod period;
-mod plan;
+mod options;
+mod output;
 mod queries;
-mod question;
-mod reach;
-mod report;
-mod run;
-mod saved_contexts;
-mod screen;
-mod table;
-mod target;
-mod text;
-mod tls;
-mod topology;
-mod values;
-mod when;
-mod wording;
+mod syntax;
 
 #[doc(hidden)]
-pub use commands::cluster_catalog::init_catalog;
+pub use cli::run::run;
 #[doc(hidden)]
-pub use commands::cluster_file::apply_file;
+pub use commands::minimq::cluster_file::apply_file;
+#[doc(hidden)]
+pub use commands::nouns::cluster_catalog::init_catalog;
 #[doc(hidden)]
 pub use console::Console;
 #[doc(hidden)]
 pub use queries::diagnosis::MAX_CLOCK_SKEW_S;
-#[doc(hidden)]
-pub use run::run;

@@ -1,7 +1,7 @@
 //! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
 
-use crate::command::{CommandSpec, Run};
 use crate::failure::Failure;
+use crate::syntax::command::{CommandSpec, Run};
 
 const MISSING: &str = "this program was built without the feature `console`";
 

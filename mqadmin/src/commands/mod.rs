@@ -1,71 +1,11 @@
-//! The commands. Each file has one family.
+//! All commands, by the way they are typed.
+//!
+//! - `nouns`: a noun and a verb. The file of a noun lists all its verbs, so `topic create` is in `nouns/topic.rs`.
+//! - `rocketmq`: the flat (one-word) commands of RocketMQ's tool, such as `updateTopic`.
+//! - `minimq`: the flat commands that only mini-MQ has, such as `backup`.
+//! - `shared`: the tables and helpers that these folders have in common.
 
-pub(crate) mod access;
-pub(crate) mod allocation;
-pub(crate) mod archive_files;
-pub(crate) mod backup;
-pub(crate) mod brokers;
-pub(crate) mod cluster_catalog;
-pub(crate) mod cluster_file;
-mod compiling;
-pub(crate) mod completion;
-pub(crate) mod configuration;
-pub(crate) mod consume;
-pub(crate) mod dead_letters;
-pub(crate) mod diagnosis;
-pub(crate) mod election;
-pub(crate) mod exports;
-pub(crate) mod filter_deploy;
-pub(crate) mod filter_new;
-pub(crate) mod filter_test;
-pub(crate) mod filters;
-pub(crate) mod find;
-pub(crate) mod groups;
-pub(crate) mod health;
-pub(crate) mod housekeeping;
-pub(crate) mod import;
-pub(crate) mod import_metadata;
-pub(crate) mod internals;
-mod lag_columns;
-pub(crate) mod listing;
-pub(crate) mod members;
-pub(crate) mod message_files;
-pub(crate) mod message_queries;
-mod metadata_check;
-pub(crate) mod monitoring;
-pub(crate) mod name_servers;
-mod newest;
-mod node_table;
+pub(crate) mod minimq;
 pub(crate) mod nouns;
-pub(crate) mod offline;
-pub(crate) mod offsets;
-pub(crate) mod one_queue;
-pub(crate) mod overview;
-pub(crate) mod policies;
-pub(crate) mod printing;
-pub(crate) mod probes;
-pub(crate) mod progress;
-pub(crate) mod queues;
-pub(crate) mod quotas;
-pub(crate) mod ranking;
-pub(crate) mod receiving;
-mod repeat;
-mod replaced_entries;
-mod replica_tables;
-pub(crate) mod replication;
-pub(crate) mod retention;
-mod scaling;
-pub(crate) mod send;
-mod send_input;
-mod send_speed;
-pub(crate) mod sending;
-pub(crate) mod shape;
-pub(crate) mod statistics;
-pub(crate) mod tail;
-pub(crate) mod timers;
-pub(crate) mod topics;
-pub(crate) mod traces;
-mod user_copies;
-mod user_gaps;
-pub(crate) mod users;
-pub(crate) mod wasm;
+pub(crate) mod rocketmq;
+mod shared;

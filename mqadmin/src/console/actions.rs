@@ -14,9 +14,10 @@ use super::perform::perform;
 use super::site::Site;
 use super::{dead_letters, one_queue, results, retention};
 use crate::failure::Failure;
+use crate::options::times;
+use crate::output::dry_run;
+use crate::output::text::{self, quoted};
 use crate::queries::progress::group_stats;
-use crate::text::{self, quoted};
-use crate::{plan, when};
 
 /// Most groups that a confirmation page names.
 const MAX_NAMES: usize = 10;
@@ -191,7 +192,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
             })
         }
         Kind::Reset => {
-            let time = when::reset_target(fields.get("time")).map_err(Failure::Usage)?;
+            let time = times::reset_target(fields.get("time")).map_err(Failure::Usage)?;
             let moves = moves(site, group, topic, time).await?;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
@@ -288,7 +289,7 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
         let done = perform(&cx, action.kind, &form).await;
         watched.diagnoses.outdate();
         done.map(|done| match cx.dry_run {
-            true => results::planned(&plan::requests(&cx.admin)),
+            true => results::planned(&dry_run::requests(&cx.admin)),
             false => done.missing(cx.reach.take_unreached()).banner(),
         })
     });

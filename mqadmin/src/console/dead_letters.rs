@@ -13,9 +13,9 @@ use super::page::{
 use super::search_form::{message_inputs, name_search, search_form};
 use super::site::Site;
 use crate::failure::Failure;
+use crate::options::values::List;
+use crate::output::text;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
-use crate::text;
-use crate::values::List;
 
 const PATH: &str = "/dead-letters";
 /// Most characters of an error in the list. The message's page has all.

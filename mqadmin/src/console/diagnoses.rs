@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::diagnosis::Diagnosis;
-use crate::text;
 
 /// How long the page waits for a diagnosis that is running.
 const MAX_WAIT: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use super::page::{
 use super::prose::sentence;
 use super::site::Site;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, look};
-use crate::text;
 
 /// Most findings of each kind, on the page that shows all kinds.
 const FIRST: usize = 5;

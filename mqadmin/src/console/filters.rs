@@ -10,10 +10,10 @@ use super::page::{
 };
 use super::site::Site;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
 use crate::queries::overview::{filter_servers, size};
-use crate::text;
 
 /// The fields that select a part of each list.
 const PARTS: [&str; 3] = ["attachments", "versions", "page"];

@@ -21,7 +21,7 @@ use super::samples::Series;
 use super::search_form::name_search;
 use super::site::Site;
 use super::{dead_letters, filters, one_queue};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::dead_letters::DeadLetters;

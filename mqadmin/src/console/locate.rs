@@ -9,9 +9,9 @@ use super::search::selection;
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::Failure;
+use crate::output::text;
+use crate::queries::body_text::body_text;
 use crate::queries::locate::{KeyMatches, KeySearch, Located, blocking_text, consumption_text};
-use crate::queries::shape::body_text;
-use crate::text;
 
 const TITLE: &str = "Find a message";
 

@@ -11,9 +11,9 @@ use minimq_client::{Credentials, ErrorKind};
 
 use super::guard::{Keys, Refusal};
 use super::site::{SampledSite, Site};
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
-use crate::tls::TlsKeys;
 
 /// Most accounts whose sites are kept. The one that was used longest ago gives way, and loses its plots.
 const MAX_LOGINS: usize = 16;

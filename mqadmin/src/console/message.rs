@@ -18,13 +18,13 @@ use super::page::{
 };
 use super::prose::sentence;
 use super::site::Site;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::body::View;
-use crate::queries::fate::{Failed, failed};
+use crate::queries::failed_delivery::{Failed, failed};
 use crate::queries::locate::group_states;
 use crate::queries::one_queue::message_at;
-use crate::text;
 
 /// Most bytes of a text body that are shown.
 const MAX_BODY: usize = 64 * 1024;

@@ -6,8 +6,8 @@ use maud::{Markup, html};
 use minimq_client::Delivery;
 
 use super::page::{Table, address, message_address};
-use crate::queries::shape::body_text;
-use crate::text;
+use crate::output::text;
+use crate::queries::body_text::body_text;
 
 /// Most messages on one page.
 pub(super) const SHOWN: usize = 30;

@@ -6,11 +6,11 @@ use minimq_client::MessageQueue;
 use super::forms::{Kind, button};
 use super::page::{Fields, address, count, group_link, number, topic_link};
 use super::site::Site;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::one_queue::{Position, Step};
+use crate::options::values::integer;
 use crate::queries::one_queue::named;
-use crate::values::integer;
 
 fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i64)) -> String {
     let (id, offset) = (queue.queue_id.to_string(), offset.to_string());

@@ -6,10 +6,10 @@ use maud::{DOCTYPE, Markup, Render, html};
 
 use super::prose::{advice, plain, problem, sentence, with_code};
 use crate::failure::{Failure, FailureKind};
-use crate::period::Period;
+use crate::options::period::Period;
+use crate::options::values::WrongValue;
+use crate::output::text;
 use crate::queries::ranking::Order;
-use crate::text;
-use crate::values::WrongValue;
 
 /// Most rows of a list on one page.
 pub(super) const ROWS: usize = 50;
@@ -171,7 +171,7 @@ impl Page {
 }
 
 fn zone() -> String {
-    let zone = crate::when::zone();
+    let zone = crate::output::time_zone::zone();
     zone.iana_name().unwrap_or("local time").to_owned()
 }
 

@@ -8,7 +8,8 @@ use super::forms::{Change, Kind, MAX_QUEUES};
 use super::one_queue;
 use super::page::{Fields, count, group_link, message_address, number, topic_link};
 use super::results::Done;
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handling};
 use crate::operations::groups::{self, GroupUpdate};
@@ -16,9 +17,9 @@ use crate::operations::offsets::{Moved, Reset};
 use crate::operations::risks::Caller;
 use crate::operations::sending::{Sent, TextMessage};
 use crate::operations::topics::{self, TopicUpdate};
-use crate::target::Target;
-use crate::values::{WrongValue, boolean, choice, integer, within};
-use crate::{text, when};
+use crate::options::times;
+use crate::options::values::{WrongValue, boolean, choice, integer, within};
+use crate::output::text;
 
 pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result<Done, Failure> {
     let done = match kind {
@@ -148,7 +149,7 @@ async fn send(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
 async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Done, Failure> {
     let (group, topic) = (fields.must("group")?, fields.must("topic")?);
     let timestamp = time
-        .map_or(Ok(when::LATEST), when::reset_target)
+        .map_or(Ok(times::LATEST), times::reset_target)
         .map_err(Failure::Usage)?;
     let done = Reset::to(timestamp, group, topic)
         .run(cx, &Target::default())

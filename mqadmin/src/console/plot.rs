@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::page::number;
 use super::samples::Series;
-use crate::text;
+use crate::output::text;
 
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 120.0;

@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::cause::Cause;
 use crate::failure::Failure;
-use crate::wording::{without_next_attempt, without_spans};
+use crate::failure::cause::Cause;
+use crate::failure::wording::{without_next_attempt, without_spans};
 
 /// A message without the details that only matter in a log.
 pub(super) fn plain(message: &str) -> String {
@@ -54,7 +54,7 @@ pub(super) fn sentence(message: &str) -> Markup {
 /// A failure, in the words that a terminal gets.
 pub(super) fn problem(failure: &Failure) -> Markup {
     sentence(&match failure {
-        Failure::Client(error) => crate::wording::plain(error),
+        Failure::Client(error) => crate::failure::wording::plain(error),
         other => other.to_string(),
     })
 }

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::roster::Roster;
-use crate::context::{self, Context, Place};
+use crate::connection::context::{self, Context, Place};
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::overview::{BrokerState, broker_states};
-use crate::text;
 
 /// The figures that a broker reports, by name.
 pub(super) type Figures = BTreeMap<String, String>;

@@ -6,7 +6,7 @@ use minimq_client::admin::PlannedRequest;
 
 use super::page::{Table, banner, count};
 use super::prose::sentence;
-use crate::plan;
+use crate::output::dry_run;
 
 #[derive(Default)]
 pub(super) struct Done {
@@ -75,7 +75,7 @@ pub(super) fn planned(requests: &[PlannedRequest]) -> Markup {
     let table = Table::of(requests)
         .whole("Server", |request| &request.addr)
         .text("Request", |request| {
-            html! { code { (plan::name(request.code)) } }
+            html! { code { (dry_run::name(request.code)) } }
         })
         .text("Content", |request| {
             html! { code { @for (name, value) in &request.fields { (name) "=" (value) " " } (request.body) } }

@@ -7,17 +7,18 @@ use super::forms::{CLUSTER, RETENTION, UNSET};
 use super::page::{Fields, MAX_WAIT, Table, banner, count, time, topic_link};
 use super::prose::sentence;
 use super::results::Done;
-use crate::common_args::CommonArgs;
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::operations::risks::Caller;
 use crate::operations::shorter_time::Loss;
 use crate::operations::topics::TopicUpdate;
+use crate::options::common_args::CommonArgs;
+use crate::options::times;
+use crate::options::values::WrongValue;
+use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::topics::is_of_brokers;
-use crate::target::Target;
-use crate::values::WrongValue;
-use crate::{text, when};
 
 /// The section, and notices about brokers that did not answer or whose archive fails.
 pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<String>), Failure> {
@@ -92,7 +93,7 @@ fn hours(text: &str) -> Result<Option<i64>, WrongValue> {
     if text == UNSET {
         return Ok(None);
     }
-    let with_unit = || i64::try_from(when::whole_hours(text)?).ok();
+    let with_unit = || i64::try_from(times::whole_hours(text)?).ok();
     let hours = text.parse::<i64>().ok().or_else(with_unit);
     let wrong = || {
         WrongValue::new(

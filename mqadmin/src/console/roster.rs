@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ClusterInfo;
 
-use crate::context::Place;
+use crate::connection::context::Place;
 use crate::queries::cluster::ClusterState;
 
 /// Most missing servers that are remembered.

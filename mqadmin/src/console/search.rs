@@ -10,10 +10,10 @@ use super::page::{Fields, MAX_WAIT, Page, address, count, empty, number, topic_l
 use super::prose::problem;
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
+use crate::options::values::integer;
 use crate::queries::search::{Found, Search, Stop, readable};
 use crate::queries::selection::{Content, Selection};
 use crate::queries::where_filter::WhereFilter;
-use crate::values::integer;
 
 /// Most messages that a search examines, unless its form says otherwise.
 pub(super) const LIMIT: i64 = 1_000_000;

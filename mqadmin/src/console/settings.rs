@@ -10,7 +10,7 @@ use minimq_protocol::{name, perm};
 use super::forms::{Action, CLUSTER, Change, Field, MAX_QUEUES, OFFSETS, button};
 use super::page::{Fields, Table, address, count, group_link, topic_link};
 use super::site::Site;
-use crate::context::Place;
+use crate::connection::context::Place;
 use crate::failure::{Failure, FailureKind};
 use crate::queries::lag::is_shown;
 use crate::queries::members::all_connections;

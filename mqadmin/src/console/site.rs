@@ -12,8 +12,8 @@ use super::reading::{Reading, update_roster};
 use super::roster::Roster;
 use super::samples::{Sample, Samples};
 use super::tokens::Tokens;
-use crate::context::Context;
-use crate::text;
+use crate::connection::context::Context;
+use crate::output::text;
 
 /// A plot needs two samples, so the second one comes early.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,8 +7,8 @@ use super::page::{Fields, Page, Table, address, empty, topic_link};
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::timers::waiting;
-use crate::text;
 
 const SHOWN: usize = 50;
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use crate::failure::Failure;
-use crate::queries::shape::to_hex;
+use crate::queries::body_text::to_hex;
 
 /// Most confirmation pages that are open at once. Older ones expire.
 const MAX_TOKENS: usize = 256;

@@ -7,9 +7,9 @@ use super::page::{Fields, Page, Table, address, badge, group_link, part};
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
-use crate::period::TimeRange;
+use crate::options::period::TimeRange;
+use crate::output::text;
 use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
-use crate::text;
 
 /// A send or a consumption.
 struct Step {

@@ -9,11 +9,11 @@ use super::page::{Fields, Page, Table, badge, count, empty, is_found, part};
 use super::prose::with_code;
 use super::search_form::name_search;
 use super::site::Site;
-use crate::cause::has_no_users;
 use crate::failure::Failure;
+use crate::failure::cause::has_no_users;
+use crate::failure::wording::USERS_OFF;
 use crate::queries::answers::is_foreign;
 use crate::queries::settings::policy_type;
-use crate::wording::USERS_OFF;
 
 /// What the page shows of a user. Brokers of RocketMQ also send its password.
 #[derive(PartialEq, Eq)]

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use minimq_client::Delivery;
 use minimq_protocol::name;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters::{DeadLetters, Pile, Selection};

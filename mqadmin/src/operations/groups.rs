@@ -14,12 +14,12 @@ use super::catalog::applied::{Applied, Subject, confirm};
 use super::risks::warn_of_group;
 use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::options::values::integer;
+use crate::queries::body_text::json_of;
 use crate::queries::by_name::find;
-use crate::queries::shape::json_of;
-use crate::target::Target;
-use crate::values::integer;
 
 /// A change of a group, which is also the options of `updateSubGroup`.
 #[derive(Args, Clone, Default)]

@@ -4,15 +4,16 @@ use minimq_client::MessageQueue;
 use minimq_client::admin::QueueReset;
 use minimq_protocol::code::response;
 
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::target::Target;
-use crate::{text, when};
+use crate::options::times;
+use crate::output::text;
 
 pub(crate) struct Reset<'r> {
     pub(crate) group: &'r str,
     pub(crate) topic: &'r str,
-    /// Milliseconds since 1970, or [`LATEST`](crate::when::LATEST).
+    /// Milliseconds since 1970, or [`LATEST`](crate::options::times::LATEST).
     pub(crate) timestamp: i64,
     /// Whether offsets may move forward too.
     pub(crate) force: bool,
@@ -52,7 +53,7 @@ impl<'r> Reset<'r> {
             for_cpp,
         } = self;
         // A repeat must neither move the other sets again, nor skip what has arrived since.
-        let time = if timestamp == when::LATEST {
+        let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {
             timestamp

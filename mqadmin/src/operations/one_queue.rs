@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::code::response;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::options::values::check_range;
 use crate::queries::one_queue::{first_unfinished, message_at};
-use crate::values::check_range;
 
 /// A move that was checked against the group's position.
 pub(crate) struct Step {

@@ -8,7 +8,7 @@ use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::perm;
 
 use super::risks::Risk;
-use crate::context::Context;
+use crate::connection::context::Context;
 
 /// The number of queues that take messages, by set or by the address of its master.
 pub(crate) type WritableQueues<'a> = BTreeMap<&'a str, i32>;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::placements::in_catalog;
-use crate::text;
 
 /// By the name of a set.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;

@@ -3,8 +3,8 @@
 
 use minimq_protocol::body::{FullGroup, RetryPolicy};
 
-use crate::context::Context;
-use crate::text;
+use crate::connection::context::Context;
+use crate::output::text;
 
 /// The kind of command that makes a change.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::time::Instant;
 use minimq_client::admin::SendTrace;
 use minimq_client::{Error, Message, MessageQueue, SendReceipt};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::traces::TRACE_TOPIC;
-use crate::text;
 
 /// Group of the producer.
 pub(crate) const PRODUCER_GROUP: &str = "MQADMIN_PRODUCER";

@@ -4,12 +4,13 @@ use minimq_client::Error;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::header::PreviewExpiryResponse;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::options::confirmation;
+use crate::output::report::warn;
+use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::topics::reserve_hours;
-use crate::report::warn;
-use crate::{question, text};
 
 /// The hours for which the topic keeps messages now, if a `reserve.time` of `hours` is shorter.
 pub(crate) async fn shortened_from(
@@ -42,7 +43,7 @@ pub(crate) async fn confirm<'a, F>(
 where
     F: Future<Output = Result<PreviewExpiryResponse, Error>>,
 {
-    if !question::is_wanted(&cx.common) {
+    if !confirmation::is_wanted(&cx.common) {
         return Ok(());
     }
     let loss = Loss::of(brokers, cx.all(brokers, preview).await);
@@ -50,7 +51,7 @@ where
         warn(line);
     }
     loss.summary()
-        .map_or(Ok(()), |summary| question::ask(&summary))
+        .map_or(Ok(()), |summary| confirmation::ask(&summary))
 }
 
 /// What a change of a time would remove.

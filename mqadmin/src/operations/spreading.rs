@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minimq_client::Error;
 use minimq_protocol::body::Attributes;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::queries::by_name::{Entry, find};
 

@@ -15,13 +15,13 @@ use super::order_config::parts;
 use super::risks::{Caller, Reaction, Risk};
 use super::scaling::resize::resize_to;
 use super::shorter_time::shortened_from;
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::queries::by_name::find;
 use crate::queries::placements::TopicBySet;
 use crate::queries::remains::summary;
 use crate::queries::topics::reserve_hours;
-use crate::topology::CatalogView;
 
 /// With a catalog a set is known by its name, because it may be down. Without one it is known by the address of its master.
 pub(crate) struct TopicPlan<'p> {

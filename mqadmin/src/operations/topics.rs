@@ -12,14 +12,14 @@ use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_changes};
 use minimq_protocol::internal::limits::MAX_QUEUES;
 
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::{Target, lacks_topic};
+use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
+use crate::options::confirmation;
+use crate::options::values::{WrongValue, integer, within};
 use crate::queries::placements::in_catalog;
 use crate::queries::topics::{has_priorities, reserve_hours};
-use crate::question;
-use crate::target::{Target, lacks_topic};
-use crate::topology::CatalogView;
-use crate::values::{WrongValue, integer, within};
 
 const DEFAULT_QUEUES: i32 = 8;
 /// Bits of `topicSysFlag`.
@@ -333,8 +333,8 @@ impl TopicUpdate<'_> {
         if self.caller == Caller::Console {
             return Ok(());
         }
-        if is_set_down && question::is_wanted(&cx.common) {
-            return question::ask(
+        if is_set_down && confirmation::is_wanted(&cx.common) {
+            return confirmation::ask(
                 "A shorter time removes messages, and a set that is down cannot tell how many",
             );
         }
@@ -502,7 +502,7 @@ fn with_hours(changes: &str) -> Result<String, Failure> {
     let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
         return Ok(changes.to_owned());
     };
-    let hours = crate::when::whole_hours(time).ok_or_else(|| {
+    let hours = crate::options::times::whole_hours(time).ok_or_else(|| {
         Failure::Usage(format!(
             "the attribute reserve.time is {time}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
         ))

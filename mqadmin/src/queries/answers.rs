@@ -4,7 +4,7 @@ use minimq_client::Error;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 
-use crate::cause::is_denied;
+use crate::failure::cause::is_denied;
 
 /// Whether the error means that the broker does not know the request, because it is not one of mini-MQ.
 pub(crate) fn is_foreign(error: &Error) -> bool {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::shape::as_text;
+use super::body_text::as_text;
 
 /// The forms in which a body is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

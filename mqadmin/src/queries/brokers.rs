@@ -6,7 +6,7 @@ use minimq_client::Error;
 use minimq_protocol::header::MINIMQ_VERSION;
 
 use super::pairs;
-use crate::context::Context;
+use crate::connection::context::Context;
 
 /// The first number of a rate such as "12.3 12.1 11.9".
 pub(crate) fn first_rate(table: &BTreeMap<String, String>, key: &str) -> f64 {

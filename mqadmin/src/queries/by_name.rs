@@ -11,8 +11,8 @@ use minimq_protocol::header::{GetSubscriptionGroupConfigRequest, GetTopicConfigR
 use minimq_protocol::json::{self, FromValue};
 
 use super::answers::{is_foreign, refusal};
-use crate::cause::is_denied;
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::failure::cause::is_denied;
 
 pub(crate) trait Entry: FromValue {
     /// The response code for a name that the broker does not have.

@@ -4,7 +4,7 @@ use minimq_client::Error;
 
 use super::by_name::find;
 use super::settings::{Settings, of_group, of_topic};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 /// Flags that `--set` does not take.

@@ -9,7 +9,7 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::map::Read;
 use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
 
-use crate::context::{Context, places};
+use crate::connection::context::{Context, places};
 use crate::failure::Failure;
 
 /// Long enough for the name servers to elect a leader.

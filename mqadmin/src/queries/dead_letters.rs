@@ -12,12 +12,12 @@ use minimq_protocol::properties::name as property;
 
 use super::answers::is_foreign;
 use super::by_name::find;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::period::{Period, TimeRange};
+use crate::options::period::{Period, TimeRange};
 
-use crate::values::List;
-use crate::{screen, text};
+use crate::options::values::List;
+use crate::output::{terminal, text};
 
 /// The most dead letters that are listed.
 pub(crate) const MOST_LISTED: usize = 100_000;
@@ -229,7 +229,7 @@ impl DeadLetters {
     }
 
     pub(crate) fn bar(&self) -> ProgressBar {
-        let bar = screen::bar("{bar:40} {human_pos} of {human_len} dead letters, {eta} left");
+        let bar = terminal::bar("{bar:40} {human_pos} of {human_len} dead letters, {eta} left");
         bar.set_length(self.count() as u64);
         bar
     }

@@ -29,10 +29,10 @@ use super::cluster::{ClusterState, Node};
 use super::lag::LATE_AFTER;
 use super::losses;
 use super::overview::FilterServerState;
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
-use crate::text;
-use crate::values::{WrongValue, seconds, within};
+use crate::options::values::{WrongValue, seconds, within};
+use crate::output::text;
 
 /// By how many seconds the clocks of a cluster may differ.
 pub const MAX_CLOCK_SKEW_S: i64 = 5;

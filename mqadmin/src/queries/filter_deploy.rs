@@ -7,9 +7,9 @@ use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::{AttachedFilter, FilterAttachment, FilterNote, FilterVersion};
 
 use super::answers::is_foreign;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::text;
+use crate::output::text;
 
 /// Empty for an expression, which [`FilterAttachment::filter`] shows.
 pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {

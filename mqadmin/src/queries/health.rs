@@ -8,9 +8,9 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
 
 use super::answers::refusal;
-use crate::cause::is_denied;
-use crate::context::Context;
-use crate::report::Colour;
+use crate::connection::context::Context;
+use crate::failure::cause::is_denied;
+use crate::output::report::Colour;
 
 pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin account: give one with --access-key and MINIMQ_SECRET_KEY";
 

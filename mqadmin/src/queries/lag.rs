@@ -10,7 +10,7 @@ use minimq_protocol::internal::lag::{GroupReport, LagQuery};
 use minimq_protocol::name;
 
 use super::answers::may_be_unknown;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 pub(crate) use summary::{Lag, Trend};

@@ -14,9 +14,9 @@ use super::lag::is_shown;
 use super::messages::BROKERS_MOST;
 use super::one_queue::message_at;
 use super::selection::Selection;
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
-use crate::text;
+use crate::output::text;
 
 /// Maximum number of group states for which a search runs the attached filter again. Each takes several requests.
 const MAX_VERDICTS: usize = 64;

@@ -6,8 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::LOST_MESSAGES;
 
-use crate::context::Context;
-use crate::text;
+use crate::connection::context::Context;
+use crate::output::text;
 
 /// What a group has lost of one topic at one broker.
 pub(crate) struct Loss {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{ClientVersions, ConsumerConnection, FullConsumerConnection};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 /// Combines what the brokers report about the members of a group. A member needs to be connected to only one of them.

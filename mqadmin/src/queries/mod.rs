@@ -2,6 +2,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod body;
+pub(crate) mod body_text;
 pub(crate) mod brokers;
 pub(crate) mod by_name;
 pub(crate) mod by_set;
@@ -10,7 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;
 pub(crate) mod disk;
-pub(crate) mod fate;
+pub(crate) mod failed_delivery;
 pub(crate) mod filter_deploy;
 pub(crate) mod health;
 pub(crate) mod lag;
@@ -31,7 +32,6 @@ pub(crate) mod replication;
 pub(crate) mod search;
 pub(crate) mod selection;
 pub(crate) mod settings;
-pub(crate) mod shape;
 pub(crate) mod statistics;
 pub(crate) mod timers;
 pub(crate) mod topics;

@@ -3,9 +3,9 @@
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::body::ProcessQueueInfo;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 
-use crate::text;
+use crate::output::text;
 
 /// The offset of the first message that a member has not finished.
 pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {

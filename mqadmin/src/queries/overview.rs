@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::brokers::{first_rate, number};
 use super::disk;
 use super::health::Health;
-use crate::columns::{Cell, shown};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
-use crate::report::Colour;
-use crate::text;
+use crate::output::columns::{Cell, shown};
+use crate::output::report::Colour;
+use crate::output::text;
 
 /// The present state of a broker.
 #[derive(Clone)]

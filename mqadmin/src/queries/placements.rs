@@ -8,8 +8,8 @@ use minimq_protocol::body::{FullTopic, TopicConfig, TopicFilterType};
 use minimq_protocol::name;
 
 use super::by_name::find;
-use crate::context::Context;
-use crate::topology::CatalogView;
+use crate::connection::context::Context;
+use crate::connection::topology::CatalogView;
 
 /// By the name of the set.
 pub(crate) type TopicBySet = BTreeMap<String, FullTopic>;

@@ -10,7 +10,7 @@ use minimq_protocol::body::{
 use minimq_protocol::code::response;
 
 use super::lag::{self, GroupLag, Lag, Scope};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 /// The route of its retry topic leads to a group's brokers. For a group without one, all masters are asked.
@@ -76,7 +76,7 @@ pub(crate) struct GroupProgress {
     pub(crate) group: String,
     pub(crate) clients: BTreeSet<String>,
     /// The members' connections, by the address of the master that has them.
-    pub(super) connections: BTreeMap<String, Vec<Connection>>,
+    pub(crate) connections: BTreeMap<String, Vec<Connection>>,
     pub(crate) newest: Option<Software>,
     pub(crate) consume_type: Option<ConsumeType>,
     pub(crate) model: Option<MessageModel>,

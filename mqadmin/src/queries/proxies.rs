@@ -6,7 +6,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::health::ProblemList;
 
 use super::health::Health;
-use crate::context::Context;
+use crate::connection::context::Context;
 
 pub(crate) struct ProxyState {
     pub(crate) state: Health,

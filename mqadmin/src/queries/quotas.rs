@@ -4,7 +4,7 @@ use minimq_client::Error;
 use minimq_protocol::body::QuotaUsage;
 
 use super::answers::is_foreign;
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
 
 /// A quota counts as limiting for this long after it has refused or held a request.

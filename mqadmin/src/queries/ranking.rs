@@ -13,10 +13,10 @@ use super::answers::may_be_unknown;
 use super::lag::{self, Lag, Scope};
 use super::statistics::incoming_rate;
 use super::topics::is_of_brokers;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::text;
-use crate::values::choice;
+use crate::options::values::choice;
+use crate::output::text;
 
 /// Only a topic's route says whether a failed broker set has a part of it. With more topics than this, a notice replaces the lookups.
 const MAX_ROUTE_LOOKUPS: usize = 200;

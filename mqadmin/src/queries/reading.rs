@@ -4,9 +4,9 @@ use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::period::TimeRange;
+use crate::options::period::TimeRange;
 
 /// The number of messages in one pull.
 const BATCH: i32 = 32;

@@ -2,7 +2,7 @@
 
 use minimq_protocol::internal::remains::{Remainder, RemainsKind};
 
-use crate::text;
+use crate::output::text;
 
 /// An error or a line of progress names so many items.
 const MAX_NAMED: usize = 20;

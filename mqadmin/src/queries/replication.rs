@@ -8,7 +8,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
 
 use super::answers::is_foreign;
-use crate::context::{Context, places};
+use crate::connection::context::{Context, places};
 use crate::failure::Failure;
 
 const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with enableControllerInNamesrv=true";

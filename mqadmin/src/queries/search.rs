@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use minimq_client::{Delivery, MessageQueue};
 
 use super::selection::Selection;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 /// Messages in the first piece of a queue. Pieces double up to the largest size: a short search reads little, a long one asks seldom.

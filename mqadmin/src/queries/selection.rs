@@ -10,11 +10,11 @@ use minimq_protocol::subscription::TagExpression;
 use super::reading::Walk;
 use super::where_filter::{WhereFilter, WhereRun};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::period::{Period, TimeRange};
-use crate::text;
-use crate::values::FreeText;
+use crate::options::period::{Period, TimeRange};
+use crate::options::values::FreeText;
+use crate::output::text;
 
 /// Conditions for what a message contains.
 #[derive(Args)]

@@ -8,7 +8,7 @@ use minimq_protocol::json::Flavour;
 use serde_json::{Value, json};
 
 use super::quotas::usage_at;
-use crate::context::Context;
+use crate::connection::context::Context;
 
 /// Settings by their names in a cluster file. Attributes are among them.
 pub(crate) type Settings = BTreeMap<String, Value>;

@@ -3,7 +3,7 @@
 use minimq_client::Error;
 use minimq_protocol::body::BrokerStatsData;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 
 /// A rate, and the number in the last day.
 #[derive(Debug, Default, Clone, Copy)]

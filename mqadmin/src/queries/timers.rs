@@ -2,7 +2,7 @@
 
 use minimq_protocol::body::WaitingMessage;
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 
 /// The next messages that wait for a topic, and a line for each broker that did not tell.

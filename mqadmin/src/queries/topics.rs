@@ -4,7 +4,7 @@ use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
-use crate::context::Place;
+use crate::connection::context::Place;
 
 /// The keys of a broker that say for how long messages are kept.
 pub(crate) const TIME_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];

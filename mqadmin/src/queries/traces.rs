@@ -2,9 +2,9 @@
 
 use minimq_client::admin::{MessageLookup, MessageTrace, read_traces};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::period::TimeRange;
+use crate::options::period::TimeRange;
 
 pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 /// Most messages of that topic that are read by default.

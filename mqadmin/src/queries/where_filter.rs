@@ -8,7 +8,7 @@ use minimq_protocol::internal::sql::{
 };
 use minimq_protocol::message::MessageView;
 
-use crate::values::WrongValue;
+use crate::options::values::WrongValue;
 
 #[derive(Clone)]
 pub(crate) struct WhereFilter(WhereExpression);

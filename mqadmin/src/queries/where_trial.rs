@@ -7,12 +7,12 @@ use minimq_client::MessageQueue;
 use minimq_protocol::internal::sql::UnreadableBody;
 use serde_json::{Value, json};
 
+use super::body_text::json_of;
 use super::reading::Walk;
-use super::shape::json_of;
 use super::where_filter::{WhereFilter, WhereRun};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::text;
+use crate::output::text;
 
 /// Each queue gives an equal share of this many messages.
 const SAMPLE_SIZE: usize = 1000;

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::{Noun, Verb, positional};
-use crate::command::{CommandSpec, Run};
-use crate::commands::retention::{ArchivesArgs, status};
+use crate::commands::minimq::retention::{ArchivesArgs, status};
+use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "archive",

@@ -4,15 +4,15 @@ use clap::Args;
 use serde_json::json;
 
 use super::broker_keys::{self, Listing};
+use super::scaling;
 use super::settings::Setting;
 use super::{Noun, Verb, description, positional};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::brokers::members_table;
-use crate::commands::election::{ElectMasterArgs, elect};
-use crate::commands::scaling;
-use crate::context::Context;
+use crate::commands::rocketmq::brokers::members_table;
+use crate::commands::rocketmq::election::{ElectMasterArgs, elect};
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::queries::overview::{BrokerState, broker_states};
-use crate::target::Target;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "broker",

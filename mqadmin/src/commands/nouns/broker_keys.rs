@@ -8,22 +8,22 @@ use serde_json::json;
 
 use super::differences::compared;
 use super::settings::Setting;
-use crate::columns::same;
-use crate::command::Outcome;
-use crate::commands::brokers::updated_line;
-use crate::commands::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
-use crate::context::Context;
+use crate::commands::rocketmq::brokers::updated_line;
+use crate::commands::rocketmq::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Applied, Subject, confirm};
 use crate::operations::shorter_time;
+use crate::options::confirmation;
+use crate::output::columns::same;
+use crate::output::report::Report;
 use crate::queries::answers::is_foreign;
 use crate::queries::pairs;
 use crate::queries::settings::Settings;
 use crate::queries::topics::TIME_KEYS;
-use crate::question;
-use crate::report::Report;
-use crate::target::Target;
-use crate::topology::CatalogView;
+use crate::syntax::command::Outcome;
 
 /// Which keys the text of `broker describe` lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -184,7 +184,7 @@ async fn confirm_time(
             })
             .await
         }
-        None if question::is_wanted(&cx.common) => question::ask(&format!(
+        None if confirmation::is_wanted(&cx.common) => confirmation::ask(&format!(
             "Each broker goes back to its own {key}, which may be shorter"
         )),
         None => Ok(()),

@@ -2,12 +2,12 @@
 
 use clap::Args;
 
+use super::cluster_catalog;
 use super::settings::Setting;
 use super::{Noun, Verb, broker_keys};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::cluster_catalog;
-use crate::context::Context;
-use crate::target::Target;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "cluster",

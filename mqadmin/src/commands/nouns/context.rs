@@ -5,14 +5,14 @@ use std::future::ready;
 use clap::Args;
 
 use super::{Noun, Verb};
-use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Mode, Outcome, Run};
-use crate::context::Context;
-use crate::credentials;
+use crate::connection::context::Context;
+use crate::connection::credentials;
+use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
-use crate::report::Report;
-use crate::saved_contexts::{ContextFolder, SavedContext};
-use crate::tls::TlsKeys;
+use crate::options::saved_contexts::{ContextFolder, SavedContext};
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Report;
+use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
 pub(crate) const NOUN: Noun = Noun {
     name: "context",

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use crate::command::Outcome;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::queries::settings::{Settings, value_text};
+use crate::syntax::command::Outcome;
 
 /// Makes a change, and adds the old and the new values of its keys to its report. `read` returns the settings of each broker.
 pub(super) async fn compared(

@@ -1,9 +1,9 @@
 //! `mqadmin dlq`.
 
 use super::{Noun, OfGroup, Verb};
-use crate::command::{CommandSpec, Run};
-use crate::commands::dead_letters::{DeadLetterListArgs, HandleArgs, handle, list, show};
+use crate::commands::minimq::dead_letters::{DeadLetterListArgs, HandleArgs, handle, list, show};
 use crate::operations::dead_letters::Handling;
+use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "dlq",

@@ -4,13 +4,13 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Noun, Verb};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::filter_deploy::{attachments_table, versions_table};
-use crate::context::Context;
+use crate::commands::minimq::filter_deploy::{attachments_table, versions_table};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
 use crate::failure::Failure;
+use crate::output::report::Report;
 use crate::queries::filter_deploy::{attachments, missed, versions};
-use crate::reach::Needs;
-use crate::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "filter",

@@ -7,25 +7,25 @@ use serde_json::json;
 use super::differences::compared;
 use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, description, group_queues, optional_cluster};
-use crate::columns::{Column, same};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::filter_deploy::attachments_table;
-use crate::commands::lag_columns::lag_details;
-use crate::commands::offsets;
-use crate::commands::progress::{ConsumerProgressArgs, progress};
-use crate::context::Context;
+use crate::commands::minimq::filter_deploy::attachments_table;
+use crate::commands::rocketmq::offsets;
+use crate::commands::rocketmq::progress::{ConsumerProgressArgs, progress};
+use crate::commands::shared::lag_columns::lag_details;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, delete_group, retry_policy};
 use crate::operations::offsets::{Moved, Reset};
+use crate::options::times::Moment;
+use crate::options::values::{boolean, integer, within};
+use crate::output::columns::{Column, same};
+use crate::output::report::Report;
+use crate::output::text;
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::lag::{self, GroupLag, Lag, Scope};
 use crate::queries::progress::group_stats;
-use crate::report::Report;
-use crate::target::Target;
-use crate::text;
-use crate::values::{boolean, integer, within};
-use crate::when::Moment;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "group",

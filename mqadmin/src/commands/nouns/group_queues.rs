@@ -1,9 +1,9 @@
 //! The verbs of `mqadmin group` that concern one topic or one queue.
 
 use super::OfGroup;
-use crate::command::{CommandSpec, Run};
-use crate::commands::one_queue::{SetQueueOffsetArgs, SkipMessageArgs, set, skip};
-use crate::commands::receiving::{SetConsumeModeArgs, set_mode_at};
+use crate::commands::minimq::queue_offset::{SetQueueOffsetArgs, SkipMessageArgs, set, skip};
+use crate::commands::rocketmq::consume_mode::{SetConsumeModeArgs, set_mode_at};
+use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const SKIP: CommandSpec = CommandSpec {
     name: "group skip",

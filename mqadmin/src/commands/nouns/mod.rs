@@ -4,6 +4,7 @@ mod archive;
 mod broker;
 mod broker_keys;
 mod cluster;
+pub(crate) mod cluster_catalog;
 pub(crate) mod context;
 mod differences;
 mod dlq;
@@ -12,6 +13,7 @@ mod group;
 mod group_queues;
 mod quota;
 mod rights;
+mod scaling;
 mod search;
 mod settings;
 mod timer;
@@ -21,9 +23,9 @@ mod user;
 use clap::{Arg, Args};
 use serde_json::Value;
 
-use crate::command::CommandSpec;
-use crate::context::Context;
-use crate::report::Report;
+use crate::connection::context::Context;
+use crate::output::report::Report;
+use crate::syntax::command::CommandSpec;
 
 pub(crate) const NOUNS: &[Noun] = &[
     topic::NOUN,

@@ -6,14 +6,14 @@ use minimq_protocol::internal::attributes::{CONSUME_RATE, SEND_BYTES, SEND_RATE}
 use super::differences::compared;
 use super::settings::{Changes, Setting};
 use super::{Noun, Verb, group, optional_cluster, topic};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::quotas::{UpdateAccountQuotaArgs, update_account};
-use crate::context::Context;
+use crate::commands::minimq::quotas::{UpdateAccountQuotaArgs, update_account};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::options::values::variant;
 use crate::queries::settings::{account_quotas, of_attributes};
-use crate::reach::Needs;
-use crate::target::Target;
-use crate::values::variant;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "quota",

@@ -9,13 +9,13 @@ use minimq_common::acl::internal::Actions;
 use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::optional_cluster;
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::replaced_entries::normalized;
-use crate::commands::users::{change_everywhere, check_exists};
-use crate::context::{Context, Place};
+use crate::commands::rocketmq::users::{change_everywhere, check_exists};
+use crate::commands::shared::replaced_acl_entries::normalized;
+use crate::connection::context::{Context, Place};
+use crate::connection::target::Target;
+use crate::options::values::{List, WrongValue};
 use crate::queries::settings::policy_type;
-use crate::target::Target;
-use crate::values::{List, WrongValue};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const POLICY: &str = "Custom";
 const ALL: &str = "All";

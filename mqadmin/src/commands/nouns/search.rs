@@ -7,21 +7,21 @@ use minimq_protocol::internal::locate::{GroupState, Stage};
 use minimq_protocol::message_id::OffsetId;
 use serde_json::{Value, json};
 
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::find::{ScanArgs, find};
-use crate::commands::message_queries::{Track, tracks};
-use crate::commands::shape::{Charset, record_json};
-use crate::context::Context;
+use crate::commands::minimq::find::{ScanArgs, find};
+use crate::commands::rocketmq::message_queries::{Track, tracks};
+use crate::commands::shared::formats::{Charset, record_json};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::output::report::{Form, Report};
+use crate::output::text;
 use crate::queries::locate::{
     KeyMatches, KeySearch, Located, blocking_text, consumption_text, group_states,
 };
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::selection::Selection;
-use crate::reach::Needs;
-use crate::report::{Form, Report};
-use crate::target::Target;
-use crate::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const MORE: &str = "There may be more: --end shows older ones.";
 

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::columns::{same, shown};
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
+use crate::options::times::{duration, whole_hours};
+use crate::options::values::{WrongValue, choice};
+use crate::output::columns::{same, shown};
+use crate::output::report::{Colour, Report};
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::settings::{Settings, of_topic, value_text};
-use crate::report::{Colour, Report};
-use crate::target::Target;
-use crate::values::{WrongValue, choice};
-use crate::when::{duration, whole_hours};
 
 pub(super) const RESERVE_TIME: &str = "reserve.time";
 

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::{Noun, Verb, positional};
-use crate::command::{CommandSpec, Run};
-use crate::commands::timers::{TimerListArgs, TimerRecallArgs, list, recall};
+use crate::commands::minimq::timers::{TimerListArgs, TimerRecallArgs, list, recall};
+use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "timer",

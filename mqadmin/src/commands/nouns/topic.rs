@@ -6,33 +6,33 @@ use minimq_protocol::perm;
 use serde_json::{Value, json};
 
 use super::differences::compared;
+use super::scaling;
 use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, description, optional_cluster, positional, search};
-use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::lag_columns::lag_details;
-use crate::commands::ranking;
-use crate::commands::retention::{PurgeTopicArgs, purge};
-use crate::commands::scaling;
-use crate::context::Context;
+use crate::commands::minimq::retention::{PurgeTopicArgs, purge};
+use crate::commands::shared::lag_columns::lag_details;
+use crate::commands::shared::topic_stats;
+use crate::connection::context::Context;
+use crate::connection::target::{Target, cluster_or_only};
 use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::risks::Caller;
 use crate::operations::topics::{TopicUpdate, delete_topic, permission};
+use crate::options::values::{boolean, choice, within};
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Report;
+use crate::output::text;
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::ranking::{SIZE_NOTE, Total};
-use crate::report::Report;
-use crate::target::{Target, cluster_or_only};
-use crate::text;
-use crate::values::{boolean, choice, within};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "topic",
     synonyms: &["topics", "stream"],
     verbs: &[
         Verb::Alias("list", "topicList"),
-        Verb::Own(ranking::TOP),
+        Verb::Own(topic_stats::TOP),
         Verb::Own(CommandSpec {
             name: "topic describe",
             about: "Show a topic's settings, its size on each set, and its readers' lag",

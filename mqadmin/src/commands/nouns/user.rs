@@ -5,13 +5,15 @@ use serde_json::json;
 
 use super::differences::compared;
 use super::{Noun, Verb, optional_cluster, positional, rights};
-use crate::command::{CommandSpec, Outcome, Run};
-use crate::commands::policies::{self, GetAclArgs};
-use crate::commands::users::{self, CreateUserArgs, DeleteUserArgs, GetUserArgs, UpdateUserArgs};
-use crate::context::Context;
+use crate::commands::rocketmq::acl_policies::{self, GetAclArgs};
+use crate::commands::rocketmq::users::{
+    self, CreateUserArgs, DeleteUserArgs, GetUserArgs, UpdateUserArgs,
+};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::output::report::Report;
 use crate::queries::settings::of_user;
-use crate::reach::Needs;
-use crate::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "user",
@@ -112,6 +114,8 @@ async fn describe(cx: &Context, args: &GetUserArgs) -> Outcome {
         .section("brokers", users::get(cx, args).await?)
         .section(
             "policies",
-            policies::get(cx, &acl).await.unwrap_or_else(Report::failed),
+            acl_policies::get(cx, &acl)
+                .await
+                .unwrap_or_else(Report::failed),
         ))
 }

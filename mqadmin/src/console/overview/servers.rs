@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use crate::console::page::{Table, badge, count};
 use crate::console::roster::{Pool, Roster};
+use crate::output::report::Colour;
+use crate::output::text;
 use crate::queries::brokers::first_rate;
 use crate::queries::cluster::{ClusterState, Layout, Node};
 use crate::queries::disk::{self, Forecast};
-use crate::report::Colour;
-use crate::text;
 
 /// A name server, a proxy or a filter server.
 struct Server<'s> {

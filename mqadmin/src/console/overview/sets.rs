@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use minimq_protocol::internal::catalog::entries::SetState;
 
+use crate::connection::context::Context;
 use crate::console::page::{Table, badge};
 use crate::console::prose::with_code;
-use crate::context::Context;
 use crate::queries::catalog::{SetStatus, set_statuses};
 
 pub(super) struct ClusterSets {

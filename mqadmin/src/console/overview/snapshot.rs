@@ -7,13 +7,13 @@ use tokio::time::timeout;
 
 use super::servers::{self, MissingServer};
 use super::sets::{self, ClusterSets};
+use crate::connection::context::Context;
 use crate::console::lag;
 use crate::console::page::{MAX_WAIT, Table, empty, group_link, number};
 use crate::console::plot::spark;
 use crate::console::reading::Reading;
 use crate::console::samples::Samples;
 use crate::console::site::Site;
-use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::cluster::ClusterState;
 use crate::queries::dead_letters;

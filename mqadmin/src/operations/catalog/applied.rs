@@ -8,11 +8,11 @@ use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
 use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::time::{Instant, sleep};
 
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::topology::{CatalogView, SetView};
 use crate::failure::Failure;
 use crate::queries::catalog::revision;
 use crate::queries::health::Health;
-use crate::topology::{CatalogView, SetView};
 
 /// Sets obey within a second. The rest is for a busy machine.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::join::{Candidate, unchecked_broker, values_of};
 use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
-use crate::context::{Context, places};
+use crate::connection::context::{Context, places};
 use crate::failure::Failure;
 use crate::queries::catalog::{client, read_if_any, set_statuses};
 use crate::queries::replication::absent_members;

@@ -16,7 +16,7 @@ use super::merge::{
     CATALOG, Difference, Merge, Source, Values, Variant, decode_topic, merge_topic,
 };
 use super::{MAX_ATTEMPTS, change};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::catalog::client;

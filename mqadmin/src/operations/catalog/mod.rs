@@ -12,11 +12,11 @@ use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Reason, Version};
 
 use self::applied::{Applied, Subject, confirm};
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::queries::catalog::{client, read};
-use crate::reach::Needs;
-use crate::target::Target;
 
 const MAX_ATTEMPTS: usize = 20;
 

@@ -8,13 +8,13 @@ use minimq_protocol::body::{Attributes, FullTopic, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 
 use super::applied::{Applied, Subject, confirm};
-use crate::cause::is_denied;
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
+use crate::failure::cause::is_denied;
 use crate::operations::order_config::WriteQueues;
 use crate::queries::placements::{TopicBySet, has_placements, in_catalog, of_first_use};
-use crate::target::Target;
-use crate::topology::CatalogView;
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL: Duration = Duration::from_millis(20);

@@ -11,8 +11,8 @@ use super::fitness::Fitness;
 use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};
 use super::session::{Session, not_yet, taken_over};
 use crate::failure::Failure;
+use crate::output::report;
 use crate::queries::remains::summary;
-use crate::report;
 
 /// The change of one topic.
 pub(crate) struct Move {

@@ -11,8 +11,8 @@ use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 use super::moves::busy;
 use super::session::{Session, taken_over};
 use crate::failure::Failure;
+use crate::output::report;
 use crate::queries::remains::summary;
-use crate::report;
 
 /// Each topic with such messages becomes as if a resize were taking it away from the set: its queues there are read, but take no sends.
 pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {

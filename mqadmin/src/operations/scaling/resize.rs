@@ -11,12 +11,12 @@ use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 use super::moves::{Move, busy, replace_placements};
 use super::session::{ScalingArgs, Session, not_yet};
 use super::survey::Survey;
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::Planned;
+use crate::options::values::{List, within};
+use crate::output::report;
 use crate::queries::remains::summary;
-use crate::report;
-use crate::values::{List, within};
 
 /// How long a set that was just started may take to appear in the catalog.
 const NEW_SET_WAIT: Duration = Duration::from_secs(60);

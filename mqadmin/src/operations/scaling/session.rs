@@ -13,11 +13,12 @@ use minimq_protocol::internal::catalog::map::{Read, Reason};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_protocol::internal::remains::{Remains, RemainsQuery};
 
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::target::cluster_or_only;
 use crate::failure::Failure;
+use crate::options::times;
+use crate::output::report;
 use crate::queries::catalog;
-use crate::target::cluster_or_only;
-use crate::{report, when};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -44,10 +45,10 @@ pub(crate) struct ScalingArgs {
     #[arg(long, default_value_t = MAX_LAG)]
     pub(super) max_lag: u32,
     /// The time in which all producers fetch a new route
-    #[arg(long, default_value = "35s", value_parser = when::duration)]
+    #[arg(long, default_value = "35s", value_parser = times::duration)]
     pub(super) route_wait: Duration,
     /// How long each step waits for a set or a group
-    #[arg(long, default_value = "10m", value_parser = when::duration)]
+    #[arg(long, default_value = "10m", value_parser = times::duration)]
     pub(super) wait: Duration,
 }
 

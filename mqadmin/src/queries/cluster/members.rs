@@ -10,8 +10,8 @@ use minimq_protocol::internal::health::Deployment;
 use super::name_server::NameServer;
 use super::node::{Membership, Node};
 use super::set::BrokerSet;
-use crate::context::Context;
-use crate::topology::Topology;
+use crate::connection::context::Context;
+use crate::connection::topology::Topology;
 
 pub(super) struct Sources<'s> {
     pub(super) topology: &'s Topology,

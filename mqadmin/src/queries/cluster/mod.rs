@@ -14,9 +14,9 @@ pub(crate) use self::set::BrokerSet;
 use super::overview::{FilterServerState, filter_server_states};
 use super::proxies::{ProxyState, proxy_states};
 use super::replication::elected_sets;
-use crate::context::{Context, places};
+use crate::connection::context::{Context, places};
+use crate::connection::topology::Topology;
 use crate::failure::Failure;
-use crate::topology::Topology;
 
 /// Which programs a cluster consists of. That decides what its operator can do about a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::health::{DEPLOYMENT, Deployment};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::queries::health::Health;
 use crate::queries::pairs;
 

@@ -10,11 +10,11 @@ use minimq_protocol::internal::health::{
 };
 
 use super::name_server::NameServer;
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
+use crate::output::report::Colour;
 use crate::queries::brokers::config;
 use crate::queries::health::Health;
 use crate::queries::overview::{BrokerState, size};
-use crate::report::Colour;
 
 /// A member of an elected set, as the leading name server sees it.
 #[derive(Clone, Copy)]

@@ -1,7 +1,7 @@
 //! The nodes that keep copies of one log.
 
 use super::node::Node;
-use crate::context::Place;
+use crate::connection::context::Place;
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {

@@ -3,8 +3,8 @@
 use minimq_protocol::internal::health::{Impact, ProblemKind};
 
 use super::{BrokerSet, ClusterState, Layout, Node};
+use crate::output::text;
 use crate::queries::health::Health;
-use crate::text;
 
 /// What a set does with sends. The worst comes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::body::ArchiveStatus;
 
 use super::{Finding, Master, Severity, UNWELL, finding};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
+use crate::output::text;
 use crate::queries::cluster::Node;
-use crate::text;
 
 pub(super) async fn examine(
     cx: &Context,

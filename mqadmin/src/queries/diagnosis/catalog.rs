@@ -7,13 +7,13 @@ use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use super::{Finding, Severity, causes, finding};
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::catalog::read_if_any;
 use crate::queries::cluster::ClusterState;
-use crate::text;
-use crate::topology::CatalogView;
 
 const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
 /// A set that follows reports a change within this time, also to a new leader.

@@ -1,7 +1,7 @@
 //! Brokers whose deployed filters differ.
 
 use super::{Finding, Master, Severity, finding};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::queries::answers::is_foreign;
 use crate::queries::filter_deploy::{attachments, parameters_text, versions};
 

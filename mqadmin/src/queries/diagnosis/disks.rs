@@ -75,7 +75,7 @@ mod tests {
     use minimq_protocol::internal::health::ProblemList;
 
     use super::*;
-    use crate::context::Place;
+    use crate::connection::context::Place;
     use crate::queries::health::Health;
 
     fn node(used: &str, limit: Option<&str>) -> Node {

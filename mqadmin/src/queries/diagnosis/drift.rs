@@ -7,7 +7,7 @@ use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
 
 use super::replicas::differing_accounts;
 use super::{Finding, Master, Severity, finding};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::queries::brokers::config;
 use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
 use crate::queries::topics::{TIME_KEYS, has_priorities};

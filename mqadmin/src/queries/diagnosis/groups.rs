@@ -11,14 +11,14 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 
 use super::{Blocker, Finding, Limits, Master, Severity, finding, group_settings};
-use crate::context::Context;
+use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters;
 use crate::queries::lag::{self, GroupLag, Scope, Trend};
 use crate::queries::one_queue::{first_unfinished, message_at, named};
 use crate::queries::progress::{GroupProgress, with_members};
-use crate::text;
 
 /// Limit of the groups whose members are asked for their queues. That takes a request to every member.
 const MAX_ASKED: usize = 200;

@@ -1,9 +1,9 @@
 //! Finds the topics, groups and accounts that a quota limits.
 
 use super::{Finding, Severity, finding};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
+use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
-use crate::text;
 
 pub(super) async fn examine(
     cx: &Context,

@@ -6,7 +6,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
-use crate::context::{Context, Place};
+use crate::connection::context::{Context, Place};
 use crate::queries::brokers::number;
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::overview::size;

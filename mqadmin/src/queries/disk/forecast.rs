@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 
-use crate::context::Context;
-use crate::text;
+use crate::connection::context::Context;
+use crate::output::text;
 
 /// A member that hangs must not hold up a list of topics.
 const TIMEOUT: Duration = Duration::from_secs(1);

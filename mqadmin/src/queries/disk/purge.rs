@@ -1,8 +1,8 @@
 //! When the space of purged messages comes back. All topics share the log's files, so a purge deletes none of them.
 
-use crate::context::Context;
+use crate::connection::context::Context;
+use crate::output::text;
 use crate::queries::pairs;
-use crate::text;
 
 pub(crate) struct SpaceReturn {
     /// When a log file that ends with the newest purged message expires.

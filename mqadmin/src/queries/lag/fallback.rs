@@ -9,7 +9,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport};
 
-use crate::context::Context;
+use crate::connection::context::Context;
 
 pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result<LagReport, Error> {
     let mut settings = cx.admin.groups(addr).await?.subscription_group_table;

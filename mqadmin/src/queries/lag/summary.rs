@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minimq_protocol::internal::lag::TopicLag;
 
-use crate::text;
+use crate::output::text;
 
 /// Consumers commit every 5 s, so a lag that is younger than this rises and falls without meaning.
 const COMMIT_NOISE: Duration = Duration::from_secs(10);

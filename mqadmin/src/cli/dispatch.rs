@@ -1,0 +1,202 @@
+//! Finds the command that a line means. `topic create Orders` is a noun's verb, while `topic create -t Orders` spells `updateTopic`.
+
+use std::io::IsTerminal;
+
+use clap::Command;
+use clap::error::ErrorKind;
+
+use super::command_list::{called, verbs};
+use crate::commands::nouns::Noun;
+use crate::failure::Failure;
+use crate::syntax::command::{CommandSpec, Mode, is_own};
+use crate::syntax::parse::parse;
+use crate::syntax::rocketmq_spellings::normalise;
+
+/// The words that other tools have for the same verb.
+pub(crate) const SYNONYMS: &[&[&str]] = &[
+    &["list", "ls"],
+    &[
+        "describe", "info", "show", "get", "status", "lag", "current",
+    ],
+    &["create", "add", "new", "save", "deploy"],
+    &["alter", "edit", "update", "set", "alter-config"],
+    &["delete", "rm", "remove", "del"],
+    &["produce", "send", "pub", "publish"],
+    &["consume", "read", "view"],
+    &["tail", "sub", "subscribe"],
+    &["seek", "reset", "reset-offsets"],
+    &["health", "check"],
+    &["use", "select", "switch"],
+    &["unset", "unselect", "clear"],
+    &["search", "find", "query", "grep"],
+    &["pause", "suspend"],
+    &["resume", "unpause"],
+    &["replay", "redrive", "retry", "resend"],
+    &["elect", "promote", "failover"],
+    &["grant", "allow"],
+    &["recall", "cancel"],
+];
+
+/// A command, and the words after its name.
+pub(crate) struct Call<'w> {
+    pub(crate) spec: &'static CommandSpec,
+    /// What help and errors call the command: the noun and the verb, if those were typed.
+    pub(crate) name: String,
+    pub(crate) words: &'w [String],
+}
+
+impl Call<'_> {
+    pub(crate) fn parser(&self) -> Command {
+        let parser = self.spec.to_clap_as(&self.name);
+        // Scripts for the stock tool read the help of flat commands, and `context add` is about the common options.
+        let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
+        if is_for_script || self.spec.run.mode() == Mode::SavesAccess {
+            return parser;
+        }
+        let example = parser.get_after_help().cloned().unwrap_or_default();
+        parser
+            .mut_args(|arg| if is_own(&arg) { arg } else { arg.hide(true) })
+            .after_help(format!(
+                "{example}\n\n'mqadmin help options' lists the options of every command."
+            ))
+    }
+
+    /// Whether a line with this first word names the command in the manner of RocketMQ's tool, as `topicList` does.
+    pub(crate) fn is_stock_style(&self, first_word: &str) -> bool {
+        let name = self.spec.name;
+        name.eq_ignore_ascii_case(first_word)
+            && (name.contains(char::is_uppercase) || name == "producer")
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        let parser = self.parser();
+        let line = normalise(&parser, self.words);
+        parse(parser, &line).map(drop)
+    }
+}
+
+/// The verb that a word means, and its command.
+pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static CommandSpec)> {
+    let word = word.to_ascii_lowercase();
+    let synonyms = SYNONYMS.iter().find(|words| words.contains(&word.as_str()));
+    let synonym =
+        || verbs(noun).find(|(verb, _)| synonyms.is_some_and(|words| words.contains(verb)));
+    verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
+}
+
+pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
+    let flat = called(line).map(|(spec, words)| Call {
+        spec,
+        name: spec.name.to_owned(),
+        words,
+    });
+    let [first, second, words @ ..] = line else {
+        return flat;
+    };
+    let find = |noun: &str, verb: &str| {
+        let noun = Noun::named(noun)?;
+        let (verb, spec) = verb_of(noun, verb)?;
+        let name = format!("{} {verb}", noun.name);
+        Some(Call { spec, name, words })
+    };
+    let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
+        // `groups` is a flat command too, but in `groups lst` the verb is wrong.
+        let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
+        return flat.filter(|flat| !is_wrong_verb || flat.words == words);
+    };
+    let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
+    else {
+        return Some(verb);
+    };
+    // Scripts rely on every line that a flat command takes.
+    if flat.check().is_ok() {
+        return Some(flat);
+    }
+    let is_exact = verb
+        .spec
+        .name
+        .eq_ignore_ascii_case(&format!("{first} {second}"));
+    let begins_with_name = words.first().is_some_and(|word| !word.starts_with('-'));
+    let is_verb = match verb.check() {
+        Ok(()) => true,
+        Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument => {
+            begins_with_name
+        }
+        Err(_) => begins_with_name || is_exact,
+    };
+    Some(if is_verb { verb } else { flat })
+}
+
+#[cfg(test)]
+mod advice;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::nouns::NOUNS;
+
+    fn words(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn every_verb_exists_and_takes_its_example() {
+        for noun in NOUNS {
+            assert_eq!(verbs(noun).count(), noun.verbs.len(), "{}", noun.name);
+            for (_, spec) in verbs(noun).filter(|(_, spec)| spec.name.contains(' ')) {
+                spec.to_clap().debug_assert();
+                let line = words(spec.example);
+                let call = resolve(&line).unwrap();
+                assert_eq!(call.spec.name, spec.name);
+                call.check().unwrap();
+            }
+        }
+    }
+
+    #[cfg(feature = "console")]
+    #[test]
+    fn the_commands_that_the_console_shows_are_valid() {
+        for line in crate::console::example_lines() {
+            let call = resolve(&line).unwrap();
+            assert!(call.check().is_ok(), "{line:?}");
+            assert_eq!(
+                crate::cli::command_list::verb_for(&call.name),
+                None,
+                "{line:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn guesses_are_understood_and_flat_commands_keep_their_lines() {
+        for (typed, meant) in [
+            ("topic create -t T", "updateTopic"),
+            ("topic create -t T -r many", "updateTopic"),
+            ("topic describe -t T", "topicStatus"),
+            ("topic status --help", "topicStatus"),
+            ("group describe", "consumerProgress"),
+            ("group delete -g G -c C", "deleteSubGroup"),
+            ("user create -u U -p P", "createUser"),
+            ("send topic hello", "send"),
+            ("filter list", "filterList"),
+            ("topic create --help", "topic create"),
+            ("topic create -n a:1 T", "topic create"),
+            ("topic create T --queus 1", "topic create"),
+            ("describe topic T", "topic describe"),
+            ("stream info T", "topic describe"),
+            ("topics ls", "topicList"),
+            ("topic pub T hello", "send"),
+            ("consumer rm G", "group delete"),
+            ("user update U -s disable", "user alter"),
+            ("cluster info", "status"),
+            ("cluster health", "clusterDiagnose"),
+            ("profile create local", "context add"),
+            ("dead-letters redrive G --all", "dlq replay"),
+            ("topic find T -k 1", "topic search"),
+            ("broker failover a", "broker elect"),
+            ("quota status", "quotaStatus"),
+        ] {
+            assert_eq!(resolve(&words(typed)).unwrap().spec.name, meant, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Checks the commands that errors and pages advise: they exist, and they are verbs wherever there is one.
+
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+
+use super::resolve;
+use crate::cli::command_list::{all, verb_for};
+use crate::commands::nouns::Noun;
+use crate::failure::Failure;
+
+const TOOL: &str = "mqadmin ";
+const SOURCES: &str = "src broker/src broker/store/src client/src common/src filtersrv/src mqadmin/src namesrv/src proxy/src conf";
+const GUIDES: &str = "README.md README.zh-CN.md docs/start docs/concepts docs/develop docs/operate";
+const OTHER_PAGES: &str =
+    "docs broker/README.md client/README.md filtersrv/README.md mqadmin/README.md proxy/README.md";
+
+/// Files that name flat commands without advising them.
+const EXEMPT: &[&str] = &[
+    "mqadmin/src/syntax/rocketmq_spellings.rs",
+    "mqadmin/src/cli/command_list.rs",
+    "mqadmin/src/cli/dispatch/advice.rs",
+    // The name of a field in a request.
+    "broker/src/requests/outgoing/peers.rs",
+];
+
+/// Lines that need a flat name.
+const EXEMPT_LINES: &[&str] = &[
+    // The repeat of a command with options that the verb lacks.
+    "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp}",
+    // An option of `queryMsgById`.
+    "long = \"sendMessage\"",
+    // Stored bytes.
+    "# Written by mqadmin electMaster",
+];
+
+fn files(parts: &str) -> Vec<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
+    let mut files = Vec::new();
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if !EXEMPT.iter().any(|exempt| path.ends_with(exempt)) {
+            files.push(path);
+        }
+    }
+    files
+}
+
+/// What a user can get to read: a whole page, or source without its comments, its tests and the declarations of commands.
+fn readable(path: &Path) -> String {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    if path.extension().is_none_or(|extension| extension != "rs") {
+        return text;
+    }
+    let is_test = |part: &std::ffi::OsStr| part == "tests" || part == "tests.rs";
+    let code = text
+        .split("#[cfg(test)]\nmod tests {")
+        .next()
+        .filter(|_| !path.iter().any(is_test));
+    let mut readable = String::new();
+    for line in code.unwrap_or_default().lines().map(str::trim) {
+        let starts = ["//", "name: \"", "example: \"", "Verb::Alias("];
+        if starts.iter().any(|start| line.starts_with(start))
+            || EXEMPT_LINES.iter().any(|exempt| line.contains(exempt))
+        {
+            continue;
+        }
+        // A backslash continues a string on the next line.
+        readable.push_str(
+            &line
+                .strip_suffix('\\')
+                .map_or_else(|| format!("{line}\n"), str::to_owned),
+        );
+    }
+    readable
+}
+
+/// The words after each `mqadmin` that is in backticks or begins a line.
+fn advised(text: &str) -> Vec<&str> {
+    let is_command = |before: &str| {
+        let line = before.rsplit('\n').next().unwrap_or_default();
+        before.ends_with('`') || ["", "$"].contains(&line.trim())
+    };
+    let starts = text
+        .match_indices(TOOL)
+        .filter(|(at, _)| is_command(&text[..*at]));
+    let commands = starts.filter_map(|(at, _)| {
+        text[at + TOOL.len()..]
+            .split(['`', '\n', '|', '#', '>', ';', '\\'])
+            .next()
+    });
+    // Pages also show errors, which begin with the command and a colon.
+    commands.filter(|command| !command.contains(": ")).collect()
+}
+
+/// Advice has placeholders and leaves options out, so only unknown commands and options count.
+fn is_known(advice: &str) -> bool {
+    // Quoted values are no options, whatever they contain.
+    let unquoted = Vec::from_iter(advice.split(['\'', '"']).step_by(2)).join("X");
+    let line = Vec::from_iter(unquoted.split_whitespace().map(str::to_owned));
+    let Some(call) = resolve(&line) else {
+        let is_placeholder = |word: &String| {
+            !word.chars().all(|letter| letter.is_ascii_alphabetic()) || *word == word.to_uppercase()
+        };
+        let first = line.first().map_or("", String::as_str);
+        let is_noun = Noun::named(first).is_some();
+        return ["help", "version"].contains(&first)
+            || line.get(usize::from(is_noun)).is_none_or(is_placeholder);
+    };
+    !matches!(call.check(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
+}
+
+/// The flat names in a text that have a verb, each with that verb.
+fn outdated(text: &str) -> Vec<String> {
+    let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
+    let mut found = Vec::new();
+    // `status` belongs with `top` and `console`, which have no noun.
+    for name in all().map(|spec| spec.name).filter(|name| *name != "status") {
+        // `send` is also an ordinary word.
+        let is_ordinary = name == name.to_lowercase();
+        let is_advised = |(at, _): (usize, &str)| {
+            let (before, after) = (&text[..at], &text[at + name.len()..]);
+            let is_prefix_of_error = before.ends_with(TOOL) && after.starts_with(':');
+            !before.ends_with(is_in_word)
+                && !after.starts_with(is_in_word)
+                && !is_prefix_of_error
+                && (!is_ordinary || before.ends_with(TOOL))
+        };
+        if text.match_indices(name).any(is_advised) {
+            found.extend(verb_for(name).map(|verb| format!("{name}, which is now `{verb}`")));
+        }
+    }
+    found
+}
+
+fn assert_none_outdated(files: impl Iterator<Item = PathBuf>) {
+    let mut found = Vec::new();
+    for path in files {
+        found.extend(
+            outdated(&readable(&path))
+                .iter()
+                .map(|name| format!("{}: {name}", path.display())),
+        );
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
+fn each_command_that_errors_and_pages_advise_exists() {
+    let (mut count, mut unknown) = (0, Vec::new());
+    for path in files(&format!(
+        "{SOURCES} README.md README.zh-CN.md {OTHER_PAGES}"
+    )) {
+        for advice in advised(&readable(&path)) {
+            count += 1;
+            // One page shows what a typing mistake leads to.
+            if !is_known(advice) && advice != "updateTopik" {
+                unknown.push(format!("{}: {advice}", path.display()));
+            }
+        }
+    }
+    assert!(count > 300 && unknown.is_empty(), "{count}: {unknown:#?}");
+}
+
+#[test]
+fn errors_advise_no_flat_command_that_has_a_verb() {
+    assert_none_outdated(files(SOURCES).into_iter());
+}
+
+#[test]
+fn guides_teach_no_flat_command_that_has_a_verb() {
+    // Those who come from RocketMQ or an old release know the flat names.
+    let is_about_old_tools = |path: &PathBuf| {
+        let name = path.file_name().unwrap().to_string_lossy();
+        name.contains("migrat") || name.contains("upgrad")
+    };
+    assert_none_outdated(
+        files(GUIDES)
+            .into_iter()
+            .filter(|path| !is_about_old_tools(path)),
+    );
+}
+
+#[test]
+fn wrong_advice_is_noticed() {
+    assert_eq!(
+        advised("run `mqadmin a b`, or\n  mqadmin c # d"),
+        ["a b", "c "]
+    );
+    assert!(!is_known("topic grow T") && !is_known("topic alter T --size 1"));
+    assert_eq!(
+        outdated("see clusterDiagnose, or `mqadmin send T`").len(),
+        2
+    );
+    assert!(outdated("send it with `mqadmin topic produce`, and see heldPulls").is_empty());
+}

@@ -1,0 +1,298 @@
+//! The lists of commands, and the answer to an unknown one.
+
+use std::io::IsTerminal;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Args, Command};
+use minimq_common::similar::most_similar;
+
+use super::command_list::{families, similar, verb_for, verbs};
+use super::dispatch::{SYNONYMS, verb_of};
+use crate::commands::nouns::{NOUNS, Noun, Verb};
+use crate::failure::Failure;
+use crate::options::common_args::CommonArgs;
+
+// The page describes a build with all commands.
+#[cfg(all(test, feature = "console"))]
+mod reference;
+
+const VERBS_PER_LINE: usize = 11;
+
+enum Suggestion {
+    /// Suggested if the noun that was typed has this verb.
+    Verb(&'static str),
+    /// Suggested whatever noun was typed.
+    Command(&'static str),
+}
+
+/// A suggestion, and guesses that come close to it. They may mean something else, so they are not run.
+const RELATED: &[(Suggestion, &[&str])] = &[
+    (
+        Suggestion::Verb("list"),
+        &["describe", "show", "get", "info", "count"],
+    ),
+    (
+        Suggestion::Verb("describe"),
+        &[
+            "offsets",
+            "members",
+            "config",
+            "stats",
+            "rights",
+            "permissions",
+            "policies",
+            "size",
+        ],
+    ),
+    (Suggestion::Verb("set"), &["create", "add"]),
+    (
+        Suggestion::Verb("alter"),
+        &[
+            "config", "change", "modify", "passwd", "password", "disable", "enable",
+        ],
+    ),
+    (Suggestion::Verb("delete"), &["drop", "destroy"]),
+    (Suggestion::Verb("unset"), &["delete", "rm", "remove"]),
+    (
+        Suggestion::Verb("discard"),
+        &["delete", "rm", "remove", "drop", "purge", "clear"],
+    ),
+    (Suggestion::Verb("purge"), &["clear", "truncate", "empty"]),
+    (
+        Suggestion::Verb("resize"),
+        &["scale", "grow", "shrink", "add-partitions"],
+    ),
+    (
+        Suggestion::Verb("consume"),
+        &["peek", "cat", "print", "messages"],
+    ),
+    (
+        Suggestion::Verb("show"),
+        &["peek", "read", "view", "consume", "search"],
+    ),
+    (Suggestion::Verb("seek"), &["replay", "rewind"]),
+    (Suggestion::Verb("pause"), &["stop", "disable"]),
+    (Suggestion::Verb("resume"), &["start", "enable"]),
+    (Suggestion::Verb("grant"), &["deny", "acl", "permit"]),
+    (Suggestion::Verb("health"), &["doctor"]),
+    (
+        Suggestion::Command("topic search --id"),
+        &["why", "explain"],
+    ),
+    (
+        Suggestion::Command("topic produce --count"),
+        &["bench", "benchmark", "perf"],
+    ),
+    (Suggestion::Command("quota set"), &["limit", "throttle"]),
+    (
+        Suggestion::Command("broker elect"),
+        &["move-master", "switch-master"],
+    ),
+];
+
+/// Options that the verbs of a noun are often thought to have, and what to type instead.
+struct OptionTip {
+    noun: &'static str,
+    guesses: &'static [&'static str],
+    instead: &'static str,
+}
+
+const OPTION_TIPS: &[OptionTip] = &[
+    OptionTip {
+        noun: "topic",
+        guesses: &["--retention", "--ttl", "--max-age"],
+        instead: "a topic gets its retention as in `mqadmin topic alter Orders --retention 30d`",
+    },
+    OptionTip {
+        noun: "cluster",
+        guesses: &["--retention"],
+        instead: "retention is a setting, as in `mqadmin cluster alter --set fileReservedTime=7d`",
+    },
+    OptionTip {
+        noun: "quota",
+        guesses: &["--user", "--topic", "--group"],
+        instead: "the kind and the name follow the verb, as in `mqadmin quota set user shop send.rate=1000`",
+    },
+];
+
+/// Fits a terminal of 80 columns and 24 lines.
+pub(crate) fn overview() -> String {
+    let nouns = String::from_iter(NOUNS.iter().map(|noun| {
+        let verbs = Vec::from_iter(noun.verbs.iter().map(Verb::word));
+        let per_line = verbs.len().div_ceil(verbs.len().div_ceil(VERBS_PER_LINE));
+        let lines = Vec::from_iter(verbs.chunks(per_line).map(|line| line.join(" ")));
+        format!("  {:<8} {}\n", noun.name, lines.join("\n           "))
+    }));
+    format!(
+        "usage: mqadmin NOUN VERB [NAME] [-n HOST:PORT | --context NAME] [--json]
+
+{nouns}  status, top, console   Watch the cluster, here or in a browser
+  export, diff, apply    Keep its topics, groups and users in a YAML file
+  backup, restore        Copy a broker's data, and bring it back
+
+Example: mqadmin topic create Orders --queues 4 --retention 30d
+
+'mqadmin NOUN' explains the verbs, and 'mqadmin NOUN VERB --help' the options.
+'mqadmin help options' lists the options of every command.
+'mqadmin help' lists all other commands, including those of RocketMQ's tool.
+"
+    )
+}
+
+pub(crate) fn common_options() -> String {
+    let parser = CommonArgs::augment_args(Command::new("mqadmin"));
+    parser
+        .disable_help_flag(true)
+        .help_template("{all-args}")
+        .render_help()
+        .to_string()
+}
+
+pub(crate) fn of_noun(noun: &Noun) -> String {
+    let name = noun.name;
+    let verbs =
+        String::from_iter(verbs(noun).map(|(verb, spec)| format!("  {verb:<9} {}\n", spec.about)));
+    format!(
+        "usage: mqadmin {name} VERB\n\n{verbs}\nSee 'mqadmin {name} VERB --help' for the options and an example.\n"
+    )
+}
+
+pub(crate) fn flat_commands() -> String {
+    let mut text = "The most commonly used mqadmin commands are:\n".to_owned();
+    for (family, specs) in families() {
+        text.push_str(&format!("\n {family}\n"));
+        for spec in specs {
+            text.push_str(&format!("   {:<24} {}\n", spec.name, spec.about));
+        }
+    }
+    text + "\nSee 'mqadmin help <command>' for more information on a specific command.\n"
+}
+
+/// The lines that answer words which name no command.
+pub(crate) fn unknown(words: &[String]) -> Vec<String> {
+    let name = words.first().map_or("", String::as_str);
+    let question = |meant: Option<String>| {
+        meant
+            .map(|meant| format!(" Did you mean {meant}?"))
+            .unwrap_or_default()
+    };
+    let word = words.get(1).map(|word| word.to_ascii_lowercase());
+    if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
+        let meant = near_verb(noun, word)
+            .or_else(|| with_any_noun(word).filter(|_| nouns_with(word) == 1))
+            .or_else(|| similar(&format!("{}{word}", noun.name)).map(taught_name));
+        let meant = question(meant);
+        let mut lines = vec![no_such_command(&format!("{name} {word}")) + &meant];
+        lines.extend(of_noun(noun).lines().map(str::to_owned));
+        return lines;
+    }
+    let misspelt = || {
+        let noun = Noun::named(nearest(name, NOUNS.iter().flat_map(Noun::names).collect())?)?;
+        let with_verb = word.as_ref().and_then(|word| near_verb(noun, word));
+        Some(with_verb.unwrap_or_else(|| noun.name.to_owned()))
+    };
+    let by_verb = || {
+        word.as_ref()
+            .filter(|word| nouns_with(word) == 1)
+            .and_then(|word| with_any_noun(word))
+    };
+    let related = || NOUNS.iter().find_map(|noun| near_verb(noun, name));
+    let meant = with_any_noun(name)
+        .or_else(misspelt)
+        .or_else(by_verb)
+        .or_else(|| {
+            similar(name).map(|flat| {
+                if is_flat(name) {
+                    flat.to_owned()
+                } else {
+                    taught_name(flat)
+                }
+            })
+        })
+        .or_else(related);
+    vec![
+        no_such_command(name) + &question(meant),
+        "  try: mqadmin --help".to_owned(),
+    ]
+}
+
+/// Scripts get the sentence of the stock tool.
+fn no_such_command(typed: &str) -> String {
+    if std::io::stderr().is_terminal() {
+        format!("Unknown command \"{typed}\".")
+    } else {
+        format!("The sub command {typed} not exist.")
+    }
+}
+
+/// Replaces the parser's tips for an unknown option, if it is a common guess.
+pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
+    if let Failure::Syntax(error) = &mut failure
+        && error.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidArg)
+        && let Some(tip) = OPTION_TIPS.iter().find(|tip| {
+            command.split(' ').next() == Some(tip.noun) && tip.guesses.contains(&typed.as_str())
+        })
+    {
+        error.remove(ContextKind::SuggestedArg);
+        let tips = ContextValue::StyledStrs(vec![tip.instead.into()]);
+        error.insert(ContextKind::Suggested, tips);
+    }
+    failure
+}
+
+/// Someone who types `topicRout` wants the flat command and its options.
+fn is_flat(typed: &str) -> bool {
+    typed.contains(char::is_uppercase)
+}
+
+fn taught_name(flat: &str) -> String {
+    verb_for(flat).unwrap_or_else(|| flat.to_owned())
+}
+
+/// The command that is nearest to this verb of a noun, in meaning or in spelling.
+fn near_verb(noun: &Noun, word: &str) -> Option<String> {
+    let own = || noun.verbs.iter().map(Verb::word);
+    let related = RELATED
+        .iter()
+        .filter(|(_, guesses)| guesses.contains(&word))
+        .find_map(|(suggestion, _)| match *suggestion {
+            Suggestion::Verb(verb) => own()
+                .any(|own| own == verb)
+                .then(|| format!("{} {verb}", noun.name)),
+            Suggestion::Command(command) => Some(command.to_owned()),
+        });
+    let synonyms = SYNONYMS.iter().copied().flatten().copied();
+    let known = own().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
+    related.or_else(|| {
+        let (verb, _) = verb_of(noun, nearest(word, known.collect())?)?;
+        Some(format!("{} {verb}", noun.name))
+    })
+}
+
+fn nearest(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
+    let letters = |word: &str| {
+        let mut letters = Vec::from_iter(word.chars());
+        letters.sort_unstable();
+        letters
+    };
+    // Swapped letters count as two mistakes, which is too many in a short word.
+    let swapped = known
+        .iter()
+        .copied()
+        .find(|known| letters(known) == letters(word));
+    swapped.or_else(|| most_similar(word, known))
+}
+
+fn nouns_with(verb: &str) -> usize {
+    NOUNS
+        .iter()
+        .filter(|noun| verb_of(noun, verb).is_some())
+        .count()
+}
+
+/// The first noun that has this verb, with the verb.
+fn with_any_noun(verb: &str) -> Option<String> {
+    let noun = NOUNS.iter().find(|noun| verb_of(noun, verb).is_some())?;
+    Some(format!("{} {verb}", noun.name))
+}

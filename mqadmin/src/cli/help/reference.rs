@@ -1,0 +1,157 @@
+//! Writes `docs/reference/commands.md` from the declarations of the commands.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, ArgAction, Args, Command};
+
+use crate::cli::command_list::{families, verb_for, verbs};
+use crate::commands::nouns::NOUNS;
+use crate::options::common_args::CommonArgs;
+use crate::syntax::command::{CommandSpec, is_own, name_of, takes_value};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
+const REGENERATE: &str = "MQADMIN_REFERENCE=write cargo test --workspace --lib help::reference";
+
+const INTRODUCTION: &str = "# Commands
+
+Everyday tasks have the form `mqadmin NOUN VERB NAME`. The [flat commands](#flat-commands) after them include those of RocketMQ's
+tool, with the same options. `mqadmin help COMMAND` prints the same facts in a terminal.
+";
+
+/// Keeps Markdown from reading a help text as markup.
+fn escaped(text: &str) -> String {
+    let mut is_code = false;
+    let mut out = String::new();
+    for letter in text.chars() {
+        is_code ^= letter == '`';
+        if letter == '|' || !is_code && "*<[".contains(letter) {
+            out.push('\\');
+        }
+        out.push(if letter == '\n' { ' ' } else { letter });
+    }
+    out
+}
+
+fn spelling(arg: &Arg) -> String {
+    if arg.is_positional() {
+        let more = if matches!(arg.get_action(), ArgAction::Append) {
+            "..."
+        } else {
+            ""
+        };
+        return format!("{}{more}", name_of(arg));
+    }
+    let short = arg.get_short().map(|letter| format!("-{letter}, "));
+    let value = match arg.get_value_names() {
+        _ if !takes_value(arg) => String::new(),
+        Some([name, ..]) if name != "VALUE" => format!(" {name}"),
+        _ => " X".to_owned(),
+    };
+    format!("{}--{}{value}", short.unwrap_or_default(), name_of(arg))
+}
+
+fn option_table(options: &[&Arg]) -> String {
+    let mut table = "| option | meaning |\n|---|---|\n".to_owned();
+    for arg in options {
+        let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+        if let ([default], true) = (arg.get_default_values(), takes_value(arg)) {
+            _ = write!(help, " [default: {}]", default.display());
+        }
+        _ = writeln!(table, "| `{}` | {} |", spelling(arg), escaped(&help));
+    }
+    table
+}
+
+/// The names, and the options that are required.
+fn synopsis(name: &str, options: &[&Arg]) -> String {
+    let mut line = name.to_owned();
+    for arg in options {
+        _ = match (arg.is_positional(), arg.is_required_set()) {
+            (true, true) => write!(line, " {}", spelling(arg)),
+            (true, false) => write!(line, " [{}]", spelling(arg)),
+            (false, true) => write!(line, " --{} X", name_of(arg)),
+            (false, false) => Ok(()),
+        };
+    }
+    line
+}
+
+fn entry(name: &str, spec: &CommandSpec) -> String {
+    let parser = spec.to_clap_as(name);
+    let own = parser
+        .get_arguments()
+        .filter(|arg| is_own(arg) && !arg.is_hide_set());
+    let mut options = Vec::from_iter(own);
+    options.sort_by_key(|arg| !arg.is_positional());
+    let mut text = format!(
+        "\n### {name}\n\n`{}`: {}.",
+        synopsis(name, &options),
+        escaped(spec.about)
+    );
+    if spec.danger.is_some() {
+        text.push_str(" Asks first on a terminal.");
+    }
+    if let Some(verb) = verb_for(name) {
+        _ = write!(text, " See also [{verb}](#{}).", verb.replace(' ', "-"));
+    }
+    let examples = spec.example_as(name).replace("\n  ", "`, `");
+    _ = writeln!(text, "\nExample: `{examples}`");
+    if !options.is_empty() {
+        _ = write!(text, "\n{}", option_table(&options));
+    }
+    text
+}
+
+fn link(name: &str, label: &str) -> String {
+    format!("[{label}](#{})", name.to_lowercase().replace(' ', "-"))
+}
+
+fn page() -> String {
+    let mut page = format!(
+        "{INTRODUCTION}\n<!-- Generated. To update it, run: {REGENERATE} -->\n\n| noun | verbs |\n|---|---|\n"
+    );
+    for noun in NOUNS {
+        let links = Vec::from_iter(
+            verbs(noun).map(|(verb, _)| link(&format!("{} {verb}", noun.name), verb)),
+        );
+        _ = writeln!(page, "| `{}` | {} |", noun.name, links.join(", "));
+    }
+    let common = CommonArgs::augment_args(Command::new("mqadmin"));
+    let common = option_table(&Vec::from_iter(common.get_arguments()));
+    _ = write!(page, "\n## Options of every command\n\n{common}");
+    let mut aliases = Vec::new();
+    for noun in NOUNS {
+        _ = writeln!(page, "\n## {}", noun.name);
+        for (verb, spec) in verbs(noun) {
+            page.push_str(&entry(&format!("{} {verb}", noun.name), spec));
+            aliases.push(spec.name);
+        }
+    }
+    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n| family | commands |\n|---|---|\n");
+    let same_verb =
+        |spec: &CommandSpec| verb_for(spec.name).filter(|_| aliases.contains(&spec.name));
+    for (family, specs) in families() {
+        let links = specs
+            .iter()
+            .map(|spec| link(same_verb(spec).as_deref().unwrap_or(spec.name), spec.name));
+        _ = writeln!(page, "| {family} | {} |", Vec::from_iter(links).join(", "));
+    }
+    for spec in families().into_iter().flat_map(|(_, specs)| specs) {
+        if same_verb(spec).is_none() {
+            page.push_str(&entry(spec.name, spec));
+        }
+    }
+    page
+}
+
+#[test]
+fn the_reference_of_commands_is_up_to_date() {
+    if std::env::var("MQADMIN_REFERENCE").is_ok_and(|value| value == "write") {
+        std::fs::write(PAGE, page()).unwrap();
+    }
+    let is_current = std::fs::read_to_string(PAGE).is_ok_and(|stored| stored == page());
+    assert!(
+        is_current,
+        "docs/reference/commands.md is stale. Regenerate it with: {REGENERATE}"
+    );
+}

@@ -1,0 +1,394 @@
+//! Runs the program, from its arguments to its exit status.
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, FromArgMatches};
+
+use super::dispatch::{Call, resolve};
+use super::help;
+use super::unused_options::idle_options;
+use crate::commands::nouns::{self, Noun};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::tls::TlsKeys;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::options::common_args::CommonArgs;
+use crate::options::confirmation;
+use crate::output::dry_run;
+use crate::output::report::{Form, Report, print, warn};
+use crate::syntax::command::{CommandSpec, Mode, Outcome, is_own, name_of, takes_value};
+use crate::syntax::parse::parse;
+use crate::syntax::rocketmq_spellings::normalise;
+
+/// Exit status if something could not be done.
+const PARTLY: u8 = 4;
+
+/// Runs `mqadmin` with these arguments. Returns the exit status.
+pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+    let arguments: Vec<String> = arguments.into_iter().skip(1).collect();
+    ExitCode::from(main(&arguments))
+}
+
+fn main(arguments: &[String]) -> u8 {
+    let words = Vec::from_iter(arguments.iter().map(String::as_str));
+    match words[..] {
+        [] if std::io::stdout().is_terminal() => show(&help::overview()),
+        [] | ["help"] => show(&help::flat_commands()),
+        ["-h" | "--help"] => show(&help::overview()),
+        ["-V" | "--version" | "version"] => {
+            show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"))
+        }
+        ["help", "options"] => show(&help::common_options()),
+        ["help", ..] => help_for(&arguments[1..]),
+        _ => {
+            let (leading, line) = arguments.split_at(leading_len(&words));
+            call(line, leading)
+        }
+    }
+}
+
+/// The number of words that common options take before the command.
+fn leading_len(words: &[&str]) -> usize {
+    let names_servers = |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
+    let mut rest = words;
+    loop {
+        rest = match rest {
+            [option, _, _, ..] if names_servers(option) => &rest[2..],
+            ["--json", _, ..] => &rest[1..],
+            [word, _, ..]
+                if word
+                    .split_once('=')
+                    .is_some_and(|(option, _)| names_servers(option)) =>
+            {
+                &rest[1..]
+            }
+            _ => return words.len() - rest.len(),
+        };
+    }
+}
+
+/// `leading` has the options that stood before the command.
+fn call(line: &[String], leading: &[String]) -> u8 {
+    match resolve(line) {
+        Some(call) => {
+            let is_stock_style = line.first().is_some_and(|word| call.is_stock_style(word));
+            finish(&call.name, perform(&call, leading, is_stock_style))
+        }
+        None => without_command(line),
+    }
+}
+
+fn show(text: &str) -> u8 {
+    let _ = print(text);
+    0
+}
+
+/// Explains a noun, or says that the command is unknown.
+fn without_command(words: &[String]) -> u8 {
+    if let [first, rest @ ..] = words
+        && let Some(noun) = Noun::named(first)
+        && rest
+            .iter()
+            .all(|word| ["-h", "--help", "help"].contains(&word.as_str()))
+    {
+        return show(&help::of_noun(noun));
+    }
+    help::unknown(words).iter().for_each(|line| warn(line));
+    1
+}
+
+fn help_for(words: &[String]) -> u8 {
+    match resolve(&[words, &["--help".to_owned()]].concat()) {
+        Some(call) => {
+            let _ = call.parser().print_help();
+            0
+        }
+        None => without_command(words),
+    }
+}
+
+fn perform(call: &Call<'_>, leading: &[String], is_stock_style: bool) -> Outcome {
+    let (spec, parser) = (call.spec, call.parser());
+    let line = normalise(&parser, &[leading, call.words].concat());
+    let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
+    let common = common_args(spec, &matches)?;
+    let form = common.form();
+    // The console's pages must not depend on where it was started.
+    let is_for_person =
+        form == Form::Text && std::io::stdout().is_terminal() && spec.name != "console";
+    dialect::set_plain(is_for_person && !is_stock_style);
+    let mut checked = Report::default();
+    if let Some(danger) = spec.danger.filter(|_| confirmation::is_wanted(&common)) {
+        if !is_stock_style {
+            checked = check(call, &matches)?;
+        }
+        if checked.has_found_nothing() {
+            print(&checked.to_string_in(form, false))?;
+            return Ok(checked);
+        }
+        for warning in checked.warnings().iter().chain(checked.not_done()) {
+            warn(&format!("mqadmin {}: warning: {warning}", call.name));
+        }
+        confirm(call, danger, &common, &matches)?;
+    }
+    for idle in idle_options(spec.run.mode(), &common, &line) {
+        warn(&format!("mqadmin {}: warning: {idle}", call.name));
+    }
+    let report = execute(call, common, &matches, with_plan)?;
+    print(&report.to_string_in(form, false))?;
+    Ok(report.without_warnings(checked.warnings()))
+}
+
+fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
+    let mut common = CommonArgs::from_arg_matches(matches)?;
+    // A broken context must not stop the commands that repair it.
+    if !nouns::context::NOUN.owns(spec) {
+        common.load_context()?;
+    }
+    Ok(common)
+}
+
+/// Makes a command's checks in a dry run, so that nobody confirms what then fails for a mistyped name.
+fn check(call: &Call<'_>, matches: &ArgMatches) -> Outcome {
+    let common = CommonArgs {
+        dry_run: true,
+        ..common_args(call.spec, matches)?
+    };
+    execute(call, common, matches, |_, report| report)
+}
+
+/// Prints warnings and errors, and returns the exit status.
+fn finish(name: &str, outcome: Outcome) -> u8 {
+    match outcome {
+        Ok(report) => {
+            for warning in report.warnings() {
+                warn(&format!("mqadmin {name}: warning: {warning}"));
+            }
+            for missing in report.not_done() {
+                warn(&format!("mqadmin {name}: {missing}"));
+            }
+            if report.not_done().is_empty() {
+                0
+            } else {
+                PARTLY
+            }
+        }
+        Err(Failure::Syntax(error)) => {
+            // If the message cannot be printed, nothing else can be done.
+            let _ = error.print();
+            u8::from(error.use_stderr())
+        }
+        Err(failure @ Failure::ReaderGone) => failure.status(),
+        Err(failure) => {
+            // A failure may list several causes. Their indent keeps a line break in a name from posing as a line of ours.
+            let described = failure.describe();
+            let mut lines = described.lines();
+            warn(&format!(
+                "mqadmin {name}: {}",
+                lines.next().unwrap_or_default()
+            ));
+            lines.for_each(|line| warn(&format!("    {line}")));
+            if let Some(advice) = failure.advice() {
+                warn(&format!("  try: {advice}"));
+            }
+            if matches!(failure, Failure::Usage(_) | Failure::Value { .. }) {
+                warn(&format!("  see: mqadmin help {name}"));
+            }
+            failure.status()
+        }
+    }
+}
+
+fn execute(
+    call: &Call<'_>,
+    common: CommonArgs,
+    matches: &ArgMatches,
+    complete: fn(&Context, Report) -> Report,
+) -> Outcome {
+    let name = &call.name;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::io("cannot start", error))?;
+    let outcome = runtime.block_on(async {
+        let tls = TlsKeys::of(&common)?;
+        let cx = Context::connect(common, &tls).await?;
+        if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
+            let clusters = cx.discover().await;
+            // The list would go stale while a command waits for a confirmation, or runs without end.
+            if call.spec.danger.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
+                cx.prefetched_clusters.replace(clusters);
+            }
+        }
+        let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| complete(&cx, report));
+        if outcome.as_ref().is_err_and(Failure::is_missing_route) {
+            // A route goes with the last set that has it. If the sets cannot be read, the first failure says enough.
+            let _ = cx.expect_all_sets(Needs::AnyMember).await;
+        }
+        // A command that has failed has no report that could name them.
+        let unreached = cx.reach.take_unreached();
+        for set in &unreached {
+            warn(&format!("mqadmin {name}: {set}"));
+        }
+        for master in cx.admin.masters_without_slave() {
+            warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker only"));
+        }
+        outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.at_reached_sets() })
+    });
+    // Do not wait for threads that read standard input.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
+    Ok(spec
+        .run
+        .run(cx, matches)
+        .await?
+        .with_warnings(cx.reach.take_warnings())
+        .missing(cx.reach.take_unreached()))
+}
+
+/// For a dry run, returns the requests that would have been sent.
+fn with_plan(cx: &Context, report: Report) -> Report {
+    if cx.dry_run {
+        dry_run::instead_of(report, &cx.admin, &cx.planned_resizes.take())
+    } else {
+        report
+    }
+}
+
+/// Asks before something is destroyed.
+fn confirm(
+    call: &Call<'_>,
+    danger: &str,
+    common: &CommonArgs,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let options: Vec<String> = call
+        .parser()
+        .get_arguments()
+        .filter(|option| is_own(option) && takes_value(option))
+        .filter_map(|option| {
+            let value = matches.get_raw(option.get_id().as_str())?.next()?;
+            Some(format!("{}={}", name_of(option), value.display()))
+        })
+        .chain(
+            common
+                .saved
+                .iter()
+                .map(|saved| format!("context={}", saved.name)),
+        )
+        .collect();
+    confirmation::ask(&format!("This {danger} ({})", options.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::command_list::called;
+
+    fn normal(words: &[&str]) -> Vec<String> {
+        let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+        called(&words).map_or(words.clone(), |(spec, rest)| {
+            normalise(&spec.to_clap(), rest)
+        })
+    }
+
+    #[test]
+    fn values_that_look_like_options_stay_as_they_were_typed() {
+        for line in [
+            "send T -- -file=a.csv -key",
+            "send T -p -key=17",
+            "sendMessage -t T --body -topic",
+            "topicRoute -lt -list",
+            "updateSubGroup -g -ojson",
+            "topicRoute -t -l true",
+        ] {
+            let words = Vec::from_iter(line.split(' '));
+            assert_eq!(normal(&words), words);
+        }
+    }
+
+    #[test]
+    fn a_letter_with_two_meanings_is_told_by_its_value() {
+        for (typed, meant) in [
+            ("-o json", "--output json"),
+            ("-o=json", "--output=json"),
+            ("-o 17", "-o 17"),
+            ("-c East", "--cluster East"),
+            ("-c true -g G", "-c -g G"),
+            ("-c -g G", "-c -g G"),
+        ] {
+            let words = Vec::from_iter(["resetOffsetByTime"].into_iter().chain(typed.split(' ')));
+            assert_eq!(normal(&words)[1..].join(" "), meant);
+        }
+    }
+
+    #[test]
+    fn every_option_of_rocketmq_5_is_known() {
+        for row in include_str!("../../../tests/golden/mqadmin/options-5.5.tsv")
+            .lines()
+            .skip(1)
+        {
+            let [command, short, long, has_value] = row.split('\t').collect::<Vec<_>>()[..] else {
+                panic!("{row}")
+            };
+            for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
+                let next = if has_value == "True" { "1" } else { "--yes" };
+                let line = normal(&[command, &format!("-{name}"), next]);
+                let parser = called(&line).unwrap().0.to_clap();
+                let name = line[1].trim_start_matches('-');
+                let option = parser.get_arguments().find(|arg| {
+                    arg.get_short()
+                        .is_some_and(|letter| letter.to_string() == name)
+                        || arg.get_long() == Some(name)
+                        || arg.get_all_aliases().unwrap_or_default().contains(&name)
+                });
+                assert_eq!(option.map(takes_value), Some(has_value == "True"), "{row}");
+            }
+        }
+    }
+
+    #[test]
+    fn case_and_single_dashes_are_accepted() {
+        assert_eq!(
+            normal(&["TOPICROUTE", "-topic", "T", "-n", "a:1"]),
+            ["topicRoute", "--topic", "T", "-n", "a:1"]
+        );
+        assert_eq!(
+            normal(&["topicRoute", "-tT", "-topic=T"]),
+            ["topicRoute", "-tT", "--topic=T"]
+        );
+        assert_eq!(normal(&["nonsense", "-topic"]), ["nonsense", "-topic"]);
+    }
+
+    #[test]
+    fn commands_are_found_by_the_names_that_people_type() {
+        for (typed, meant) in [
+            ("createTopic -t T", "updateTopic"),
+            ("create topic -t T", "updateTopic"),
+            ("topic create -t T", "updateTopic"),
+            ("list topics -t T", "topicList"),
+            ("topics -t T", "topicList"),
+            ("groups -t T", "groupList"),
+            ("lag -t T", "consumerProgress"),
+            ("consumer lag -t T", "consumerProgress"),
+        ] {
+            let typed: Vec<&str> = typed.split(' ').collect();
+            assert_eq!(normal(&typed), [meant, "-t", "T"], "{typed:?}");
+        }
+    }
+
+    #[test]
+    fn a_date_and_a_time_without_quotes_are_one_value() {
+        assert_eq!(
+            normal(&["resetOffsetByTime", "-s", "2026-12-23", "13:00", "-g", "G"]),
+            ["resetOffsetByTime", "-s", "2026-12-23 13:00", "-g", "G"]
+        );
+        let others = ["sendMessage", "-p", "2026-12-23", "13:00"];
+        assert_eq!(normal(&others), others);
+    }
+}

@@ -1,0 +1,38 @@
+//! Finds the common options that a command cannot use. They get a warning and no refusal, because a script may add them to every command.
+
+use crate::options::common_args::CommonArgs;
+use crate::syntax::command::Mode;
+
+/// A warning for each option that does not do what it seems to.
+pub(crate) fn idle_options(mode: Mode, common: &CommonArgs, line: &[String]) -> Vec<String> {
+    if let Mode::Endless(ending) = mode {
+        let ends = line
+            .iter()
+            .any(|word| word.starts_with(ending) || word == "--once");
+        let warning = format!("--timeout limits each request, not the command: {ending} ends it");
+        return Vec::from_iter((common.timeout.is_some() && !ends).then_some(warning));
+    }
+    if mode == Mode::Online {
+        return Vec::new();
+    }
+    let mut options = vec![
+        ("--timeout", common.timeout.is_some()),
+        ("--parallel", common.parallel.is_some()),
+    ];
+    if mode != Mode::SavesAccess {
+        options.extend([
+            ("--access-key", common.own_access_key.is_some()),
+            ("--secret-key", common.own_secret_key.is_some()),
+            ("--credentials", common.credentials.is_some()),
+            ("--tls", common.tls),
+            ("--tls-ca", common.tls_ca.is_some()),
+            ("--tls-config", common.tls_config.is_some()),
+        ]);
+    }
+    let given = options.into_iter().filter(|(_, is_given)| *is_given);
+    given
+        .map(|(option, _)| {
+            format!("{option} has no effect, because this command asks no broker or name server")
+        })
+        .collect()
+}

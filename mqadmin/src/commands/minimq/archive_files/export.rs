@@ -1,0 +1,92 @@
+//! Writes records as the lines that `consume --each json` writes and `send --each json` reads.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::ops::{Range, RangeInclusive};
+
+use bytes::Bytes;
+use minimq_common::internal::escape_line;
+use minimq_protocol::MessageView;
+
+use crate::commands::shared::formats::record_json;
+use crate::failure::{Failure, cannot};
+
+/// The limit of the client, too.
+const MAX_PLAIN_BODY: usize = 64 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) enum Destination<'a> {
+    Nowhere,
+    StandardOutput,
+    File(&'a str),
+}
+
+pub(super) enum Written {
+    Whole,
+    LeftOut(String),
+}
+
+pub(super) struct Export {
+    out: BufWriter<Box<dyn Write>>,
+    /// The store times that are wanted.
+    period: Range<i64>,
+    pub(super) written: u64,
+    pub(super) left_out: u64,
+}
+
+impl Export {
+    pub(super) fn begin(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
+        let out: Box<dyn Write> = match destination {
+            Destination::Nowhere => Box::new(io::sink()),
+            Destination::StandardOutput => Box::new(io::stdout()),
+            Destination::File(path) => Box::new(File::create(path).map_err(cannot("write", path))?),
+        };
+        Ok(Self {
+            out: BufWriter::new(out),
+            period,
+            written: 0,
+            left_out: 0,
+        })
+    }
+
+    pub(super) fn wants(&self, stored_ms: &RangeInclusive<i64>) -> bool {
+        *stored_ms.start() < self.period.end && *stored_ms.end() >= self.period.start
+    }
+
+    pub(super) fn write(&mut self, broker: &str, record: Bytes) -> Result<Written, Failure> {
+        match line_of(broker, record) {
+            Ok(line) => {
+                writeln!(self.out, "{}", escape_line(&line)).map_err(failed)?;
+                self.written += 1;
+                Ok(Written::Whole)
+            }
+            Err(why) => {
+                self.left_out += 1;
+                Ok(Written::LeftOut(why))
+            }
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
+        self.out.flush().map_err(failed)
+    }
+}
+
+fn line_of(broker: &str, record: Bytes) -> Result<String, String> {
+    let record = MessageView::parse(record).map_err(|error| error.to_string())?;
+    let body = record.plain_body(MAX_PLAIN_BODY).map_err(|error| {
+        format!(
+            "the body at offset {} of queue {} cannot be unpacked: {error}",
+            record.queue_offset(),
+            record.queue_id()
+        )
+    })?;
+    Ok(record_json(&record, broker, &body).to_string())
+}
+
+fn failed(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => Failure::ReaderGone,
+        _ => Failure::io("cannot write the messages", error),
+    }
+}

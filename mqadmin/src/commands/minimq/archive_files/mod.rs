@@ -1,0 +1,121 @@
+//! Lists and exports archived messages without a broker.
+
+mod export;
+mod reading;
+
+use clap::Args;
+use minimq_archive::scan::Summary;
+use serde_json::json;
+
+use self::export::{Destination, Export};
+use self::reading::{Archive, BrokerSet};
+use crate::connection::context::Context;
+use crate::options::period::Period;
+use crate::output::columns::{Cell, same, shown};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+use crate::output::report::Report;
+use crate::output::text;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "archiveList",
+        about: "List what an archive holds of each topic, without a broker",
+        example: "archiveList s3://my-bucket/archive",
+        danger: None,
+        run: &Run::offline(async |_, args: &ArchiveListArgs| list(args).await),
+    },
+    CommandSpec {
+        name: "archiveExport",
+        about: "Write archived messages as JSON lines for send, without a broker",
+        example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",
+        danger: None,
+        run: &Run::offline(export),
+    },
+];
+
+#[derive(Args)]
+struct ArchiveListArgs {
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    archive: String,
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+#[derive(Args)]
+struct ArchiveExportArgs {
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    archive: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    #[command(flatten)]
+    period: Period,
+    /// To this file instead of standard output
+    #[arg(short, long)]
+    file: Option<String>,
+}
+
+/// One topic of one broker set.
+struct Row {
+    set: BrokerSet,
+    summary: Summary,
+}
+
+async fn list(args: &ArchiveListArgs) -> Outcome {
+    let archive = Archive::open(&args.archive, args.topic.as_deref()).await?;
+    let summaries = archive.read(None).await?;
+    let report = archive.with_faults(Report::default(), &summaries);
+    let rows = Vec::from_iter(summaries.into_iter().map(|summary| {
+        let set = archive.set_of(&summary.folder);
+        Row { set, summary }
+    }));
+    Ok(report.columns(
+        &rows,
+        &[
+            ("#Cluster", "cluster", |row| same(&*row.set.cluster)),
+            ("#Broker", "broker", |row| same(&*row.set.broker)),
+            ("#Topic", "topic", |row| same(&*row.summary.folder.topic)),
+            ("#Segments", "segments", |row| same(row.summary.segments)),
+            ("#Size", "bytes", |row| {
+                shown(row.summary.bytes, text::size(row.summary.bytes))
+            }),
+            ("#Messages", "messages", |row| same(row.summary.messages)),
+            ("#Missing", "missing", |row| same(row.summary.missing)),
+            ("", "unreadable", |row| same(row.summary.unreadable)),
+            ("#First", "first", |row| time(row.summary.first_ms)),
+            ("#Last", "last", |row| time(row.summary.last_ms)),
+        ],
+    ))
+}
+
+fn time(ms: Option<i64>) -> Cell {
+    shown(ms, text::time_or_na(ms.unwrap_or(0)))
+}
+
+async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
+    let range = args.period.checked()?;
+    let period = range.begin_ms.unwrap_or(i64::MIN)
+        ..range.end_ms.filter(|end| *end >= 0).unwrap_or(i64::MAX);
+    let destination = match args.file.as_deref() {
+        _ if cx.dry_run => Destination::Nowhere,
+        None | Some("-") => Destination::StandardOutput,
+        Some(path) => Destination::File(path),
+    };
+    let archive = Archive::open(&args.archive, Some(&args.topic)).await?;
+    archive.check_single_cluster()?;
+    let mut export = Export::begin(destination, period)?;
+    let summaries = archive.read(Some(&mut export)).await?;
+    export.finish()?;
+    let count = text::count(export.written, "message");
+    let report = match destination {
+        Destination::Nowhere => Report::done(format!("would write {count}")),
+        Destination::StandardOutput => Report::shown(),
+        Destination::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
+            .line(format!("{count} written to {path}")),
+    };
+    let left_out = (export.left_out > 0)
+        .then(|| format!("{} left out", text::count(export.left_out, "message")));
+    Ok(archive.with_faults(report, &summaries).missing(left_out))
+}

@@ -1,0 +1,108 @@
+//! Backs a running broker up, and makes a store of the backup. `docs/internals/backup-format.md` describes its files.
+
+mod encryption;
+mod files;
+mod folder;
+mod manifest;
+mod records;
+mod restore;
+mod take;
+mod users;
+
+use clap::Args;
+use indicatif::ProgressBar;
+
+use self::encryption::Passphrase;
+use super::message_files::read_whole;
+use crate::failure::Failure;
+use crate::options::times::Moment;
+use crate::options::values::refuse_without;
+use crate::syntax::command::{CommandSpec, Run};
+
+/// So many parts are under way at once, which bounds the memory.
+const AT_ONCE: usize = 4;
+const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
+const MAX_PASSPHRASE_BYTES: u64 = 4096;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "backup",
+        about: "Copy a running broker's messages and settings to a folder or to S3",
+        example: "backup /backups/broker-a -b broker-a",
+        danger: None,
+        run: &Run::of(take::backup),
+    },
+    CommandSpec {
+        name: "restore",
+        about: "Make a broker's store of a backup",
+        example: "restore /backups/broker-a /var/lib/minimq/store",
+        danger: None,
+        run: &Run::offline(restore::restore),
+    },
+];
+
+#[derive(Args)]
+struct UsersArgs {
+    /// Includes the users and their policies, which are encrypted with the passphrase in MINIMQ_BACKUP_PASSPHRASE
+    #[arg(long)]
+    users: bool,
+    /// Reads the passphrase from this file instead (-: standard input)
+    #[arg(long)]
+    passphrase_file: Option<String>,
+}
+
+#[derive(Args)]
+struct BackupArgs {
+    /// A folder, or s3://BUCKET/PATH. If it has a backup already, only what is new is copied
+    backup: String,
+    /// The broker, name or host:port; needed only if there are several sets
+    #[arg(short, long = "brokerAddr")]
+    broker: Option<String>,
+    /// Refuses to back up to the file system of this folder, such as a node's data folder
+    #[arg(long)]
+    apart_from: Option<String>,
+    #[command(flatten)]
+    users: UsersArgs,
+}
+
+#[derive(Args)]
+struct RestoreArgs {
+    /// A folder, or s3://BUCKET/PATH
+    backup: String,
+    /// The new store: an empty or missing folder
+    dir: String,
+    /// Only what the broker had stored at this time
+    #[arg(long)]
+    until: Option<Moment>,
+    #[command(flatten)]
+    users: UsersArgs,
+}
+
+/// `None` if the users are to be left out.
+fn passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
+    if !args.users {
+        refuse_without(
+            args.passphrase_file.is_some(),
+            "--passphrase-file",
+            "--users",
+        )?;
+        return Ok(None);
+    }
+    let text = match &args.passphrase_file {
+        Some(path) => minimq_common::user_text::read(&read_whole(path, MAX_PASSPHRASE_BYTES)?)
+            .map_err(|error| Failure::Usage(format!("{path}: {error}")))?
+            .into_owned(),
+        None => std::env::var(PASSPHRASE_VARIABLE).map_err(|_| {
+            Failure::Usage(format!(
+                "--users needs a passphrase: set {PASSPHRASE_VARIABLE}, or give --passphrase-file"
+            ))
+        })?,
+    };
+    Passphrase::new(&text).map(Some)
+}
+
+fn bar(bytes: i64) -> ProgressBar {
+    let bar = super::store_files::bar();
+    bar.set_length(bytes as u64);
+    bar
+}

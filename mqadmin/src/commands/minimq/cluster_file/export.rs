@@ -1,0 +1,282 @@
+//! Describes a cluster as a file. Defaults are left out, and so is a setting on which the sets disagree: nothing says which is right.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use minimq_common::acl::internal::is_topic_of_group;
+use minimq_protocol::body::{AclInfo, FilterAttachment, SubscriptionGroupConfig};
+use minimq_protocol::name;
+use serde_json::{Value, json};
+
+use super::state::SetState;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::order_config::{OtherSets, with_queues};
+use crate::operations::topics::new_topic;
+use crate::queries::settings::{
+    Settings, differing_keys, of_attributes, of_group, of_topic, of_user, policy_type,
+};
+use crate::queries::topics::{is_of_brokers, reserve_hours};
+
+/// The entries by name.
+type Section = BTreeMap<String, Value>;
+
+pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, Failure> {
+    let mut groups = groups(cx, sets);
+    let filters = filters(cx, sets, &mut groups).await?;
+    Ok(
+        json!({ "topics": topics(cx, sets).await?, "groups": groups, "filters": filters, "users": users(cx, sets), "quotas": quotas(cx, sets) }),
+    )
+}
+
+fn names<'s, T: 's>(
+    sets: &'s [SetState],
+    table: fn(&SetState) -> &BTreeMap<String, T>,
+) -> BTreeSet<&'s String> {
+    sets.iter().flat_map(|set| table(set).keys()).collect()
+}
+
+fn agreed(cx: &Context, subject: &str, mut copies: impl Iterator<Item = Settings>) -> Settings {
+    let first = copies.next().unwrap_or_default();
+    let mut agreed = first.clone();
+    for copy in copies {
+        for key in differing_keys(&first, &copy) {
+            cx.reach.warn(format!(
+                "{key} of {subject} differs between sets, and is left out"
+            ));
+            agreed.remove(key);
+        }
+    }
+    agreed
+}
+
+/// The entry of a topic or group, which the sets with `has_it` have.
+fn entry(
+    settings: Settings,
+    defaults: &Settings,
+    sets: &[SetState],
+    has_it: impl Fn(&SetState) -> bool,
+) -> Value {
+    let mut entry = json!({});
+    for (key, value) in settings {
+        // Only the names of attributes have dots.
+        if key.contains('.') {
+            entry["attributes"][key] = value;
+        } else if defaults.get(&key) != Some(&value) {
+            entry[key] = value;
+        }
+    }
+    if !sets.iter().all(&has_it) {
+        entry["sets"] = sets
+            .iter()
+            .filter(|set| has_it(set))
+            .map(|set| &*set.master.broker)
+            .collect();
+    }
+    entry
+}
+
+async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
+    let copies = |name| {
+        sets.iter()
+            .filter_map(move |set| Some((&*set.master.broker, set.topics.get(name)?)))
+    };
+    let mut names = Vec::from_iter(names(sets, |set| &set.topics));
+    names.retain(|name| {
+        !sets
+            .iter()
+            .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
+    });
+    names.retain(|&name| {
+        !is_topic_of_group(name) || copies(name).any(|(_, topic)| reserve_hours(topic).is_some())
+    });
+    let orders = cx.all(&names, |name| cx.admin.order_config(name)).await;
+    let mut section = Section::new();
+    for (&name, order) in names.iter().zip(orders) {
+        let mut settings = agreed(
+            cx,
+            &format!("topic {name}"),
+            copies(name).map(|(_, topic)| of_topic(topic)),
+        );
+        if settings.get("readQueueNums") == settings.get("writeQueueNums")
+            && let Some(queues) = settings.remove("readQueueNums")
+        {
+            settings.remove("writeQueueNums");
+            settings.insert("queues".to_owned(), queues);
+        }
+        if let Some(order) = order? {
+            if order
+                == with_queues(
+                    &order,
+                    copies(name)
+                        .map(|(set, topic)| (set, topic.write_queue_nums))
+                        .collect(),
+                    OtherSets::Keep,
+                )
+            {
+                settings.insert("order".to_owned(), true.into());
+            } else {
+                cx.reach.warn(format!("the order configuration of topic {name} does not match its queues, and is left out"));
+            }
+        }
+        let defaults = of_topic(&new_topic(name).into());
+        section.insert(
+            name.clone(),
+            entry(settings, &defaults, sets, |set| {
+                set.topics.contains_key(name)
+            }),
+        );
+    }
+    Ok(section)
+}
+
+fn groups(cx: &Context, sets: &[SetState]) -> Section {
+    let mut section = Section::new();
+    for name in names(sets, |set| &set.groups) {
+        if name::is_system_group(name) || name::BUILT_IN_GROUPS.contains(&name.as_str()) {
+            continue;
+        }
+        let mut settings = agreed(
+            cx,
+            &format!("group {name}"),
+            sets.iter()
+                .filter_map(|set| set.groups.get(name))
+                .map(of_group),
+        );
+        let defaults = of_group(&SubscriptionGroupConfig::new(name).into());
+        for key in ["groupSysFlag", "subscriptionDataSet"] {
+            if settings.remove(key).as_ref() != defaults.get(key) {
+                cx.reach.warn(format!(
+                    "{key} of group {name} has no key in the file, and is left out"
+                ));
+            }
+        }
+        section.insert(
+            name.clone(),
+            entry(settings, &defaults, sets, |set| {
+                set.groups.contains_key(name)
+            }),
+        );
+    }
+    section
+}
+
+/// The newest version of each filter. Adds the attachments to `groups`.
+async fn filters(
+    cx: &Context,
+    sets: &[SetState],
+    groups: &mut Section,
+) -> Result<Section, Failure> {
+    let module = async |name: &str, version| {
+        let (_, module) = cx.admin.filter_module(name, version).await?;
+        Ok::<_, Failure>(json!({ "base64": BASE64_STANDARD.encode(module) }))
+    };
+    let mut versions = Vec::from_iter(sets.iter().flat_map(|set| &set.filters.versions));
+    versions.sort_by_key(|version| version.version);
+    let newest = BTreeMap::from_iter(versions.into_iter().map(|version| (&version.name, version)));
+    let mut section = Section::new();
+    for (&name, version) in &newest {
+        section.insert(name.clone(), module(name, version.version).await?);
+    }
+    for attached in sets.iter().flat_map(|set| &set.filters.attached) {
+        let own = &attached.attachment;
+        let is_same = |other: &FilterAttachment| {
+            other.hash == own.hash
+                && other.parameters == own.parameters
+                && other.on_error == own.on_error
+        };
+        if !sets
+            .iter()
+            .filter_map(|set| set.attachment(&own.group, &own.topic))
+            .all(is_same)
+        {
+            cx.reach.warn(format!(
+                "the filter of {} for {} differs between sets, and is left out",
+                own.group, own.topic
+            ));
+            continue;
+        }
+        let mut entry = match own.expression() {
+            Some(expression) => json!({ "where": expression }),
+            None => json!({ "filter": own.name, "parameters": own.parameters }),
+        };
+        entry["onError"] = json!(own.on_error);
+        if own.expression().is_none()
+            && newest
+                .get(&own.name)
+                .is_none_or(|newest| newest.hash != own.hash)
+        {
+            entry["pinned"] = module(&own.name, own.version).await?;
+        }
+        groups.entry(own.group.clone()).or_default()["filters"][&own.topic] = entry;
+    }
+    Ok(section)
+}
+
+fn users(cx: &Context, sets: &[SetState]) -> Section {
+    let mut section = Section::new();
+    let mut variables = BTreeSet::new();
+    for name in names(sets, |set| &set.access.users) {
+        if !sets.iter().all(|set| set.access.users.contains_key(name)) {
+            cx.reach.warn(format!(
+                "not every set has user {name}: if it was deleted, remove it from the file"
+            ));
+        }
+        let copies = sets.iter().filter_map(|set| {
+            let mut settings = of_user(set.access.users.get(name)?);
+            settings.extend(
+                set.access
+                    .acls
+                    .get(&format!("User:{name}"))
+                    .map(|acl| ("policies".to_owned(), policies(acl))),
+            );
+            Some(settings)
+        });
+        let mut entry = json!(agreed(cx, &format!("user {name}"), copies));
+        let mut variable = format!(
+            "PASSWORD_{}",
+            name.to_ascii_uppercase()
+                .replace(|c: char| !c.is_ascii_alphanumeric(), "_")
+        );
+        while !variables.insert(variable.clone()) {
+            variable.push('_');
+        }
+        entry["passwordVariable"] = variable.into();
+        section.insert(name.clone(), entry);
+    }
+    section
+}
+
+fn policies(acl: &AclInfo) -> Value {
+    let mut entries = Vec::new();
+    for policy in &acl.policies {
+        for info in &policy.entries {
+            let mut entry = json!({ "resource": info.resource, "actions": info.actions, "decision": info.decision });
+            if !info.source_ips.is_empty() {
+                entry["sourceIps"] = json!(info.source_ips);
+            }
+            if policy_type(policy) != "Custom" {
+                entry["policyType"] = policy_type(policy).into();
+            }
+            entries.push(entry);
+        }
+    }
+    entries.into()
+}
+
+fn quotas(cx: &Context, sets: &[SetState]) -> Section {
+    let entries = names(sets, |set| &set.access.quotas)
+        .into_iter()
+        .map(|name| {
+            let copies = sets
+                .iter()
+                .filter_map(|set| set.access.quotas.get(name))
+                .map(|quotas| of_attributes(Some(quotas)));
+            (
+                name.clone(),
+                json!(agreed(cx, &format!("account {name}"), copies)),
+            )
+        });
+    entries.collect()
+}

@@ -1,0 +1,313 @@
+//! Plans the section `filters`, and the filters of groups. A module is known by its hash, so a repeat makes no new version.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use minimq_protocol::body::{FilterAttachment, FilterVersion};
+use minimq_protocol::internal::on_error::OnError;
+use minimq_protocol::internal::sql::WhereExpression;
+use minimq_protocol::name::{
+    FILTERSRV_CONSUMER_GROUP, RETRY_PREFIX, TOOLS_CONSUMER_GROUP, is_system_group,
+};
+use ring::digest::{SHA256, digest};
+use serde_json::json;
+
+use super::format::{Attachment, ClusterFile, Module};
+use super::plan::{Plan, Request};
+use super::source::Source;
+use super::state::SetState;
+use crate::commands::minimq::wasm::{check_module, read_module};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::queries::body_text::to_hex;
+use crate::queries::settings::Settings;
+use crate::queries::where_trial::Trial;
+
+const MAX_NAME_LEN: usize = 64;
+
+struct Planner<'p> {
+    plan: &'p mut Plan,
+    sets: &'p [SetState],
+    source: &'p Source,
+    /// The versions that every set has once the plan is carried out.
+    planned: Vec<FilterVersion>,
+}
+
+pub(super) async fn plan(
+    cx: &Context,
+    plan: &mut Plan,
+    sets: &[SetState],
+    source: &Source,
+    file: &ClusterFile,
+) {
+    let mut planner = Planner {
+        plan,
+        sets,
+        source,
+        planned: Vec::new(),
+    };
+    let attachments = || {
+        file.groups.iter().flat_map(|(group, entry)| {
+            entry
+                .filters
+                .iter()
+                .map(move |(topic, attachment)| (group, topic, attachment))
+        })
+    };
+    // Pinned modules come first, so that a filter's own becomes its newest version.
+    let mut pinned = BTreeMap::new();
+    for (group, topic, entry) in attachments() {
+        if let (Some(name), Some(module)) = (&entry.filter, &entry.pinned) {
+            pinned.insert(
+                (group, topic),
+                planner.declare(&["groups", group, "filters", topic, "pinned"], name, module),
+            );
+        }
+    }
+    let declared = BTreeMap::from_iter(
+        file.filters
+            .iter()
+            .map(|(name, module)| (name, planner.declare(&["filters", name], name, module))),
+    );
+    for (group, topic, entry) in attachments() {
+        let path = ["groups", group, "filters", topic];
+        let is_known = file.topics.contains_key(topic)
+            || sets.iter().any(|set| {
+                set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
+            });
+        if !is_known || topic.starts_with(RETRY_PREFIX) {
+            planner.plan.mistake(
+                &path,
+                "must be a topic of the file or of the cluster, and no retry topic",
+            );
+        }
+        if is_system_group(group)
+            || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group.as_str())
+        {
+            planner.plan.mistake(
+                &path,
+                "tools and servers read as this group: use one of your own",
+            );
+        }
+        let Some(new) = planner.new_attachment(&path, group, topic, entry) else {
+            continue;
+        };
+        let current = || sets.iter().filter_map(|set| set.attachment(group, topic));
+        let in_use = current().filter(|attachment| attachment.name == new.name);
+        let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
+        let mut base = in_use.unwrap_or(&new).clone();
+        // The error policy also outlasts a switch to another filter.
+        if let Some(before) = current().max_by_key(|attachment| attachment.attached_timestamp) {
+            base.on_error.clone_from(&before.on_error);
+        }
+        if let Some(expression) = new.expression() {
+            if !current().any(|before| before.expression() == Some(expression)) {
+                planner.plan.check(
+                    &[&path[..], &["where"]].concat(),
+                    WhereExpression::parse(expression),
+                );
+                warn_of_mismatches(cx, expression, group, topic).await;
+            }
+            base.parameters = new.parameters;
+            planner.attach(&path, base, entry, FilterVersion::default());
+            continue;
+        }
+        let version = match pinned.get(&(group, topic)).or(declared.get(&base.name)) {
+            Some(version) => version.clone(),
+            None => {
+                let deployed = planner.plan.check(
+                    &path,
+                    cx.admin.filter_module(&base.name, base.version).await,
+                );
+                deployed.map(|(_, module)| planner.deploy(&base.name, &module))
+            }
+        };
+        if let Some(version) = version {
+            planner.attach(&path, base, entry, version);
+        }
+    }
+}
+
+async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
+    let Ok(condition) = expression.parse() else {
+        return;
+    };
+    for hint in Trial::run(cx, &condition, topic).await.hints() {
+        cx.reach
+            .warn(format!("filter of {group} for {topic}: {hint}"));
+    }
+}
+
+impl Planner<'_> {
+    /// An attachment with the entry's filter or expression, and otherwise the defaults.
+    fn new_attachment(
+        &mut self,
+        path: &[&str],
+        group: &str,
+        topic: &str,
+        entry: &Attachment,
+    ) -> Option<FilterAttachment> {
+        match (&entry.filter, &entry.expression) {
+            (Some(name), None) => Some(FilterAttachment::new(name, group, topic)),
+            (None, Some(expression)) if entry.pinned.is_none() && entry.parameters.is_none() => {
+                Some(FilterAttachment::of_expression(expression, group, topic))
+            }
+            _ => {
+                self.plan.mistake(
+                    path,
+                    "give either filter or where. Only a filter has parameters, or is pinned",
+                );
+                None
+            }
+        }
+    }
+
+    fn declare(&mut self, path: &[&str], name: &str, entry: &Module) -> Option<FilterVersion> {
+        if !(1..=MAX_NAME_LEN).contains(&name.len())
+            || !name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        {
+            self.plan.mistake(
+                path,
+                format!("a filter's name has up to {MAX_NAME_LEN} letters, digits, - and _"),
+            );
+        }
+        let module = self.plan.check(path, load(self.source, entry))?;
+        let count = self.plan.changes.len();
+        let version = self.deploy(name, &module);
+        if self.plan.changes.len() > count {
+            self.plan.check(path, check_module(name, &module))?;
+        }
+        Some(version)
+    }
+
+    fn deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
+        let mut wanted = FilterVersion::default();
+        name.clone_into(&mut wanted.name);
+        wanted.hash = to_hex(digest(&SHA256, module).as_ref());
+        wanted.version = self.number_of(name, &wanted.hash);
+        if self.planned.contains(&wanted) {
+            return wanted;
+        }
+        let version = wanted.version;
+        for set in self.sets {
+            if !set
+                .filters
+                .versions
+                .iter()
+                .any(|known| known.name == name && known.version == version)
+            {
+                let request = Request::Deploy {
+                    name: name.to_owned(),
+                    version,
+                    module: module.clone(),
+                };
+                self.plan.change(
+                    Some(set),
+                    format!("filter {name}@{version}"),
+                    None,
+                    &Settings::new(),
+                    request,
+                );
+            }
+        }
+        self.planned.push(wanted.clone());
+        wanted
+    }
+
+    /// A version number that stands only for this module, or else the next one.
+    fn number_of(&self, name: &str, hash: &str) -> i32 {
+        let all = self
+            .sets
+            .iter()
+            .flat_map(|set| &set.filters.versions)
+            .chain(&self.planned);
+        let versions = Vec::from_iter(all.filter(|known| known.name == name));
+        let numbers = || versions.iter().map(|known| known.version);
+        let is_this_module = |number: &i32| {
+            versions
+                .iter()
+                .all(|known| known.version != *number || known.hash == hash)
+        };
+        numbers()
+            .filter(is_this_module)
+            .max()
+            .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
+    }
+
+    fn attach(
+        &mut self,
+        path: &[&str],
+        mut after: FilterAttachment,
+        entry: &Attachment,
+        version: FilterVersion,
+    ) {
+        // Several versions may have this module.
+        let is_current = |set: &SetState| {
+            set.attachment(&after.group, &after.topic)
+                .is_some_and(|own| own.filter() == after.filter() && own.hash == version.hash)
+        };
+        if !self.sets.iter().all(is_current) {
+            after.version = version.version;
+        }
+        after.hash = version.hash;
+        after.parameters = entry.parameters.clone().unwrap_or(after.parameters);
+        after.on_error = entry.on_error.clone().unwrap_or(after.on_error);
+        if !FilterAttachment::ON_ERROR.contains(&&*after.on_error) {
+            self.plan.mistake(
+                &[path, &["onError"]].concat(),
+                format!("must be one of {}", FilterAttachment::ON_ERROR.join(", ")),
+            );
+        }
+        let FilterAttachment { group, topic, .. } = &after;
+        for set in self.sets {
+            let before = set.attachment(group, topic);
+            if set.topics.contains_key(topic)
+                && before.is_none_or(|before| may_drop_more(before, &after))
+            {
+                self.plan.loss(
+                    path,
+                    "the filter may drop messages that the group would get now",
+                );
+            }
+            self.plan.change(
+                Some(set),
+                format!("filter of {group} for {topic}"),
+                before.map(settings),
+                &settings(&after),
+                Request::Attach(after.clone()),
+            );
+        }
+    }
+}
+
+fn may_drop_more(before: &FilterAttachment, after: &FilterAttachment) -> bool {
+    before.hash != after.hash
+        || before.parameters != after.parameters
+        || OnError::parse(&after.on_error) == OnError::Drop && before.on_error != after.on_error
+}
+
+fn settings(attachment: &FilterAttachment) -> Settings {
+    let mut settings = match attachment.expression() {
+        Some(expression) => Settings::from([("where".to_owned(), json!(expression))]),
+        None => Settings::from([
+            ("filter".to_owned(), json!(attachment.filter())),
+            ("parameters".to_owned(), json!(attachment.parameters)),
+        ]),
+    };
+    settings.insert("onError".to_owned(), json!(attachment.on_error));
+    settings
+}
+
+fn load(source: &Source, entry: &Module) -> Result<Bytes, Failure> {
+    match (&entry.module, &entry.base64) {
+        (Some(path), None) => read_module(&source.resolve(path).to_string_lossy()),
+        (None, Some(text)) => BASE64_STANDARD
+            .decode(String::from_iter(text.split_whitespace()))
+            .map(Bytes::from)
+            .map_err(|error| Failure::Refused(format!("base64: {error}"))),
+        _ => Err(Failure::Refused("give either module or base64".to_owned())),
+    }
+}

@@ -1,0 +1,230 @@
+//! A cluster as a YAML file. `diff` and `apply` read the file (`source`, `format`) and the cluster (`state`), and make a `plan` from
+//! both, section by section. `apply` sends it (`requests`), and plans again to see that nothing is left.
+
+mod export;
+mod filters;
+mod format;
+mod groups;
+mod plan;
+mod requests;
+mod source;
+mod state;
+mod topics;
+mod users;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use minimq_client::Credentials;
+use serde_json::json;
+
+use self::format::ClusterFile;
+use self::plan::{Change, Plan, Request};
+use self::source::Source;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::scaling::resize::resize_to;
+use crate::output::report::Report;
+use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "export",
+        about: "Print the topics, groups, filters, users and quotas as a YAML file",
+        example: "export > cluster.yaml",
+        danger: None,
+        run: &Run::of(export),
+    },
+    CommandSpec {
+        name: "diff",
+        about: "Check a cluster file, and show what apply would change",
+        example: "diff -f cluster.yaml",
+        danger: None,
+        run: &Run::of(diff),
+    },
+    CommandSpec {
+        name: "apply",
+        about: "Create and change what a cluster file names, and leave the rest alone",
+        example: "apply -f cluster.yaml",
+        danger: None,
+        run: &Run::of(async |cx, args: &ApplyArgs| apply(cx, &args.file, args.allow_loss).await),
+    },
+];
+
+#[derive(Args, Default)]
+struct ClusterArgs {
+    /// The cluster, if there are several
+    #[arg(short = 'c', long = "clusterName")]
+    name: Option<String>,
+}
+
+#[derive(Args)]
+struct FileArgs {
+    /// The cluster file
+    #[arg(short = 'f', long = "file")]
+    path: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args)]
+struct ApplyArgs {
+    #[command(flatten)]
+    file: FileArgs,
+    /// Allows changes that can lose messages: fewer queues, a shorter time, another filter
+    #[arg(long)]
+    allow_loss: bool,
+}
+
+async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
+    let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
+    state.forget_leaving_topics();
+    let document = export::document(cx, &state.sets).await?;
+    let text = serde_yaml_ng::to_string(&document)
+        .map_err(|error| Failure::Refused(format!("cannot write YAML: {error}")))?;
+    Ok(Report::new(document).paragraph(&text))
+}
+
+async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Result<Plan, Failure> {
+    let file: ClusterFile = source.parse()?;
+    let state = state::read(cx, cluster.name.as_deref(), Some(&file)).await?;
+    let sets = &state.sets;
+    let mut plan = Plan {
+        catalog: state.catalog.clone(),
+        ..Plan::default()
+    };
+    // A changed topic takes several requests to plan.
+    let entries = Vec::from_iter(&file.topics);
+    let parts = cx.all(&entries, |(name, entry)| async {
+        let mut part = Plan::default();
+        topics::plan(cx, &mut part, &state, name, entry).await?;
+        Ok::<_, Failure>(part)
+    });
+    for part in parts.await {
+        plan.append(part?);
+    }
+    for (name, entry) in &file.groups {
+        groups::plan(cx, &mut plan, sets, name, entry);
+    }
+    filters::plan(cx, &mut plan, sets, source, &file).await;
+    for (name, entry) in &file.users {
+        users::plan(cx, &mut plan, sets, name, entry);
+    }
+    users::plan_quotas(&mut plan, sets, &file);
+    // One of these may change the password with which the requests are signed.
+    plan.changes
+        .sort_by_key(|change| matches!(change.request, Request::UpdateUser(_)));
+    source.refuse(
+        &plan.mistakes,
+        &format!(
+            "the file has {}:",
+            text::count(plan.mistakes.len(), "mistake")
+        ),
+    )?;
+    Ok(plan)
+}
+
+async fn diff(cx: &Context, args: &FileArgs) -> Outcome {
+    let source = Source::read(&args.path)?;
+    let plan = make_plan(cx, &source, &args.cluster).await?;
+    let losses = source.describe(&plan.losses);
+    Ok(report(&Vec::from_iter(&plan.changes), "to make")
+        .lines(
+            losses
+                .iter()
+                .map(|loss| format!("Needs --allow-loss: {loss}")),
+        )
+        .wrap_json(|changes| json!({ "changes": changes, "losses": losses })))
+}
+
+async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
+    if cx.dry_run {
+        return diff(cx, args).await;
+    }
+    let source = Source::read(&args.path)?;
+    let plan = make_plan(cx, &source, &args.cluster).await?;
+    if !allow_loss {
+        source.refuse(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
+    }
+    if let Some(catalog) = &plan.catalog {
+        for (topic, planned) in &plan.resizes {
+            resize_to(cx, &catalog.cluster, topic, planned).await?;
+        }
+    }
+    let mut sent = requests::send(cx, &plan).await;
+    if sent.failures.is_empty() && !sent.done.is_empty() {
+        sent.failures = match make_plan(cx, &source, &args.cluster).await {
+            Ok(left) => left
+                .changes
+                .iter()
+                .map(|change| {
+                    format!(
+                        "{} at {} still differs from the file",
+                        change.subject,
+                        change.place()
+                    )
+                })
+                .collect(),
+            Err(failure) => vec![format!(
+                "the changes are made, but could not be checked: {}",
+                failure.describe()
+            )],
+        };
+    }
+    Ok(report(&sent.done, "made")
+        .wrap_json(|changes| json!({ "changes": changes, "losses": source.describe(&plan.losses) }))
+        .missing(sent.failures))
+}
+
+/// Equal changes at several sets share a line.
+fn report(changes: &[&Change], state: &str) -> Report {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for change in changes {
+        places
+            .entry((&change.subject, change.is_new, &change.details))
+            .or_default()
+            .push(change.place());
+    }
+    places.values_mut().for_each(|sets| sets.sort_unstable());
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (&(subject, is_new, details), places) in &places {
+        let sign = if is_new { '+' } else { '~' };
+        let colon = if details.is_empty() { "" } else { ": " };
+        report = report.line(format!(
+            "{sign} {subject} at {}{colon}{}",
+            places.join(", "),
+            details.join(", ")
+        ));
+        json.push(json!({ "subject": subject, "new": is_new, "at": places, "details": details }));
+    }
+    report
+        .line(format!("{} {state}", text::count(places.len(), "change")))
+        .with_json(json.into())
+}
+
+/// Does what `mqadmin apply -f` does, and returns its warnings.
+///
+/// # Errors
+/// Why the cluster does not match the file.
+pub async fn apply_file(
+    path: &Path,
+    name_servers: &str,
+    tls: Vec<(String, String)>,
+    account: Option<Credentials>,
+) -> Result<Vec<String>, String> {
+    let cx = Context::without_options(name_servers, tls, account).await?;
+    let args = FileArgs {
+        path: path.to_owned(),
+        cluster: ClusterArgs::default(),
+    };
+    let report = apply(&cx, &args, false)
+        .await
+        .map_err(|failure| failure.describe())?;
+    match report.not_done() {
+        [] => Ok(cx.reach.take_warnings()),
+        failures => Err(failures.join("\n")),
+    }
+}

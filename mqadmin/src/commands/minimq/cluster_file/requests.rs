@@ -1,0 +1,296 @@
+//! Sends the changes of a plan.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use minimq_client::internal::until_compiled;
+use minimq_protocol::Command;
+use minimq_protocol::body::{GroupsToSet, TopicsToSet};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::FilterVersionRequest;
+use minimq_protocol::internal::catalog::entries::Placement;
+use minimq_protocol::internal::catalog::sets::SETS_FIELD;
+use minimq_protocol::refusal::RefusalKind;
+
+use super::plan::{Change, Plan, Request};
+use crate::commands::minimq::compile_notice::CompileProgress;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
+use crate::operations::order_config;
+use crate::operations::topics::changes_text;
+use crate::queries::placements::has_placements;
+
+/// A broker syncs its journal and registers once for each request, so topics and groups go in lists.
+const MAX_BATCH: usize = 250;
+/// For a list, and for a module that the broker's filter servers compile.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
+const ROUTE_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(super) struct Sent<'c> {
+    pub(super) done: Vec<&'c Change>,
+    pub(super) failures: Vec<String>,
+    /// The master that has made the last change.
+    last_asked: &'c str,
+}
+
+/// One request, and the changes that it makes. With a catalog, those are the equal changes of several sets.
+struct Step<'c> {
+    /// The master that is asked. Empty for the name servers.
+    addr: &'c str,
+    change: &'c Change,
+    repeats: Vec<&'c Change>,
+    /// The sets that get a topic's placement. Empty if the request names none.
+    sets: Vec<&'c str>,
+}
+
+impl<'c> Step<'c> {
+    fn new(change: &'c Change) -> Self {
+        Self {
+            addr: change.master.as_ref().map_or("", |master| &master.addr),
+            change,
+            repeats: Vec::new(),
+            sets: Vec::new(),
+        }
+    }
+}
+
+/// The steps of each master. Those of a catalog are together, under its proposer.
+fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
+    let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
+    let mut indexes = BTreeMap::new();
+    for change in &plan.changes {
+        let Some(master) = &change.master else {
+            continue;
+        };
+        let topic = match &change.request {
+            Request::Topic(topic) => Some(topic),
+            _ => None,
+        };
+        let Some(catalog) = plan
+            .catalog
+            .as_ref()
+            .filter(|_| topic.is_none_or(|topic| has_placements(&topic.topic_name)))
+        else {
+            by_master
+                .entry(&master.addr)
+                .or_default()
+                .push(Step::new(change));
+            continue;
+        };
+        let steps = by_master.entry(&catalog.proposer).or_default();
+        let placement = topic.map(|topic| Placement::of(topic));
+        let index = *indexes
+            .entry((&change.subject, &change.details, placement))
+            .or_insert(steps.len());
+        match steps.get_mut(index) {
+            Some(step) => step.repeats.push(change),
+            None => steps.push(Step::new(change)),
+        }
+        steps[index]
+            .sets
+            .extend(placement.map(|_| master.broker.as_str()));
+        steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
+    }
+    by_master
+}
+
+/// A master stops at its first failure, because later changes may depend on that one.
+pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
+    let mut sent = Sent::default();
+    for steps in steps_by_master(plan).values() {
+        sent.send_in_order(cx, steps).await;
+    }
+    if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.done.is_empty()) {
+        // The next plan finds the entries that stay pending.
+        sent.failures.extend(
+            confirm(cx, &catalog.asking(sent.last_asked), Subject::Kinds(&[]))
+                .await
+                .missing,
+        );
+    }
+    let (of_sets, mut of_name_servers): (Vec<_>, Vec<_>) = plan
+        .changes
+        .iter()
+        .partition(|change| change.master.is_some());
+    // An order configuration must not name queues that a set lacks.
+    of_name_servers.retain(|order| {
+        let is_of_topic = |change: &&&Change| change.subject == order.subject;
+        of_sets.iter().filter(is_of_topic).count() == sent.done.iter().filter(is_of_topic).count()
+    });
+    sent.send_in_order(
+        cx,
+        &Vec::from_iter(of_name_servers.into_iter().map(Step::new)),
+    )
+    .await;
+    if tokio::time::timeout(ROUTE_TIMEOUT, wait_for_routes(cx, &sent.done))
+        .await
+        .is_err()
+    {
+        cx.reach
+            .warn("the name servers do not list all new topics yet".to_owned());
+    }
+    sent
+}
+
+/// Brokers register new topics after they have answered.
+async fn wait_for_routes(cx: &Context, done: &[&Change]) {
+    let at_running_sets = done.iter().filter(|change| {
+        change
+            .master
+            .as_ref()
+            .is_some_and(|master| !master.addr.is_empty())
+    });
+    let new = at_running_sets.filter_map(|change| match &change.request {
+        Request::Topic(topic) if change.is_new => Some((change.place(), &topic.topic_name)),
+        _ => None,
+    });
+    for (set, last) in BTreeMap::from_iter(new) {
+        while !cx
+            .admin
+            .topic_route(last)
+            .await
+            .is_ok_and(|route| route.each_broker().any(|(name, _)| name == set))
+        {
+            tokio::time::sleep(ROUTE_POLL).await;
+        }
+    }
+}
+
+impl<'c> Sent<'c> {
+    fn record(&mut self, step: &Step<'c>) {
+        self.last_asked = step.addr;
+        self.done.push(step.change);
+        self.done.extend(&step.repeats);
+    }
+
+    async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
+        let kinds = steps.chunk_by(|a, b| {
+            discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
+        });
+        for batch in kinds.flat_map(|kind| kind.chunks(MAX_BATCH)) {
+            if let Some(list) = as_list(batch)
+                && call(cx, batch[0].addr, list).await.is_ok()
+            {
+                batch.iter().for_each(|step| self.record(step));
+                continue;
+            }
+            // Single requests also show which entry of a list is refused.
+            for step @ Step { change, .. } in batch {
+                if let Err(failure) = send_one(cx, step).await {
+                    self.failures.push(format!(
+                        "stopped at {} with {}: {}",
+                        change.place(),
+                        change.subject,
+                        failure.describe()
+                    ));
+                    return;
+                }
+                self.record(step);
+            }
+        }
+    }
+}
+
+fn as_list(batch: &[Step<'_>]) -> Option<Command> {
+    let mut topics = Vec::new();
+    let mut groups = Vec::new();
+    for Step { change, .. } in batch {
+        match &change.request {
+            Request::Topic(topic) => topics.push(topic.clone()),
+            Request::Group(group) => groups.push(group.clone()),
+            _ => return None,
+        }
+    }
+    Some(if groups.is_empty() {
+        let list = Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST)
+            .with_body(TopicsToSet { topics }.to_wire());
+        match &batch.first()?.sets[..] {
+            [] => list,
+            sets => list.with_ext(SETS_FIELD, &sets.join(";")),
+        }
+    } else {
+        Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST)
+            .with_body(GroupsToSet { groups }.to_wire())
+    })
+}
+
+async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
+    let (admin, addr) = (&cx.admin, step.addr);
+    match &step.change.request {
+        Request::Topic(topic) if !step.sets.is_empty() => {
+            let changes = topic.extras.attributes.as_ref().map(changes_text);
+            admin
+                .place_topic(addr, topic, changes.as_deref(), &step.sets)
+                .await?;
+        }
+        Request::Topic(topic) => match &topic.extras.attributes {
+            Some(changes) => drop(
+                admin
+                    .create_topic_with(addr, topic, &changes_text(changes))
+                    .await?,
+            ),
+            None => admin.create_topic(addr, topic).await?,
+        },
+        Request::OrderConfig { topic, value } => {
+            order_config::store(cx, topic, value.as_deref()).await?
+        }
+        Request::Group(group) => admin.create_full_group(addr, group).await?,
+        // The client's own functions for filters change all clusters.
+        Request::Deploy {
+            name,
+            version,
+            module,
+        } => {
+            let _progress = CompileProgress::start(name, module.len());
+            let header = FilterVersionRequest {
+                name,
+                version: *version,
+            };
+            call(
+                cx,
+                addr,
+                Command::request_with(request::DEPLOY_FILTER, &header).with_body(module.clone()),
+            )
+            .await?;
+        }
+        Request::Attach(attachment) => {
+            call(
+                cx,
+                addr,
+                Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()),
+            )
+            .await?
+        }
+        Request::CreateUser(user) => admin.create_user(addr, user).await?,
+        Request::UpdateUser(user) => admin.update_user(addr, user).await?,
+        Request::Policies(acl) => admin.update_acl(addr, acl).await?,
+        Request::Quotas { account, changes } => {
+            admin
+                .update_account_quota(addr, account, &changes_text(changes))
+                .await?
+        }
+    }
+    Ok(())
+}
+
+async fn call(cx: &Context, addr: &str, request: Command) -> Result<(), Failure> {
+    let admin = cx.slow_admin(LONG_TIMEOUT);
+    let answer = until_compiled(|| admin.raw(addr, request.clone())).await?;
+    if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) {
+        cx.reach.warn(format!(
+            "{addr} has no slave in sync, so the change is on that broker only"
+        ));
+        return Ok(());
+    }
+    match answer.code {
+        response::SUCCESS => Ok(()),
+        code => Err(Failure::Refused(format!(
+            "{addr} answers with code {code}: {}",
+            answer.remark()
+        ))),
+    }
+}

@@ -1,0 +1,254 @@
+//! Plans the section `topics`.
+
+use std::slice;
+use std::sync::Arc;
+
+use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::internal::limits::check_topic;
+use minimq_protocol::name;
+
+use super::format::Topic;
+use super::plan::{Plan, Request};
+use super::state::{ClusterState, SetState};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::catalog::topics::Planned;
+use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
+use crate::operations::risks::{Reaction, Risk};
+use crate::operations::topic_plan::TopicPlan;
+use crate::operations::topics::{TopicUpdate, new_topic, signed_changes};
+use crate::queries::placements::has_placements;
+use crate::queries::settings::{Settings, of_topic};
+use crate::queries::topics::{is_of_brokers, reserve_hours};
+
+pub(super) async fn plan(
+    cx: &Context,
+    plan: &mut Plan,
+    state: &ClusterState,
+    name: &str,
+    entry: &Topic,
+) -> Result<(), Failure> {
+    let sets = &state.sets;
+    check(plan, sets, name, entry);
+    let attributes = plan.checked_attributes(
+        &["topics", name, "attributes"],
+        Owner::Topic,
+        &entry.attributes,
+    );
+    let model = sets.iter().find_map(|set| set.topics.get(name));
+    let mut planned = Planned::new();
+    let mut is_resized = false;
+    let mut write_queues = WriteQueues::new();
+    let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
+    let id_of = |set: &SetState| match catalog {
+        Some(_) => set.master.broker.clone(),
+        None => set.master.addr.clone(),
+    };
+    let mut chosen = chosen_sets(plan, state, name, entry);
+    if entry.sets.is_none()
+        && model.is_some()
+        && chosen.iter().any(|set| !set.topics.contains_key(name))
+        && let Some(catalog) = catalog
+        && cx
+            .admin
+            .topic_entry(&catalog.proposer, name)
+            .await?
+            .is_some()
+    {
+        // A repeat must not undo a resize, nor move keys to a new set.
+        chosen.retain(|set| set.topics.contains_key(name));
+        cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
+    }
+    for set in chosen {
+        let before = set.topics.get(name);
+        let mut after = applied(
+            entry,
+            &attributes,
+            before
+                .or(model)
+                .cloned()
+                .unwrap_or_else(|| new_topic(name).into()),
+        );
+        if let Some(max) = set
+            .max_hours
+            .filter(|max| reserve_hours(&after) > Some(*max))
+        {
+            plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
+        }
+        let is_named = entry.sets.is_some() && state.is_active(set);
+        if let Some(before) = before.filter(|_| !is_named && state.is_leaving(set, name)) {
+            let queues = Arc::make_mut(&mut after.base);
+            queues.read_queue_nums = before.read_queue_nums;
+            queues.write_queue_nums = 0;
+        }
+        is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
+        planned.insert(id_of(set), (*after.base).clone());
+        if (after.write_queue_nums > 0 || !state.is_leaving(set, name)) && state.is_active(set) {
+            write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        }
+        let settings = of_topic(&after);
+        after.extras.attributes = signed_changes(
+            before.and_then(|topic| topic.extras.attributes.as_ref()),
+            after.extras.attributes,
+        );
+        if let Err(error) = check_topic(&after) {
+            plan.mistake(&path_of(name, entry, &[error.key()]), error);
+        }
+        plan.change(
+            Some(set),
+            format!("topic {name}"),
+            before.map(of_topic),
+            &settings,
+            Request::Topic(after),
+        );
+    }
+    let copies = sets
+        .iter()
+        .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
+    let change = TopicPlan {
+        name,
+        catalog,
+        before: &copies.collect(),
+        after: &planned,
+        hours: attributes
+            .get("reserve.time")
+            .and_then(|hours| hours.parse().ok()),
+    };
+    for risk in change.risks(cx).await {
+        let path = path_of(name, entry, risk.keys());
+        if plan.risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
+            plan.resizes.insert(name.to_owned(), planned.clone());
+        }
+    }
+    if entry.order.is_some() || model.is_some() && is_resized {
+        plan_order(cx, plan, name, entry.order, write_queues).await?;
+    }
+    Ok(())
+}
+
+/// Leaves out the sets that cannot get the topic.
+fn chosen_sets<'s>(
+    plan: &mut Plan,
+    state: &'s ClusterState,
+    name: &str,
+    entry: &Topic,
+) -> Vec<&'s SetState> {
+    let path = ["topics", name, "sets"];
+    let takes_topic = |set: &&SetState| match has_placements(name) {
+        true => state.is_active(set) || set.topics.contains_key(name),
+        false => !set.is_down(),
+    };
+    let (chosen, left_out): (Vec<_>, Vec<_>) = plan
+        .chosen_sets(&path, entry.sets.as_ref(), &state.sets)
+        .into_iter()
+        .partition(takes_topic);
+    if let Some(set) = left_out
+        .first()
+        .filter(|_| entry.sets.is_some() || chosen.is_empty())
+    {
+        plan.mistake(
+            &path,
+            format!(
+                "{} takes no new topics: `mqadmin cluster status` shows its state",
+                set.master.broker
+            ),
+        );
+    }
+    chosen
+}
+
+fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
+    plan.check(&["topics", name], name::check_topic(name));
+    if sets
+        .iter()
+        .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
+    {
+        plan.mistake(
+            &["topics", name],
+            "brokers keep this topic for themselves: choose another name",
+        );
+    }
+
+    if entry.queues.is_some() && entry.read_queue_nums.or(entry.write_queue_nums).is_some() {
+        plan.mistake(
+            &["topics", name, "queues"],
+            "give either queues, or readQueueNums and writeQueueNums",
+        );
+    }
+}
+
+fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
+    let update = TopicUpdate {
+        read_queues: entry.read_queue_nums.or(entry.queues),
+        write_queues: entry.write_queue_nums.or(entry.queues),
+        perm: entry.perm,
+        ..TopicUpdate::default()
+    };
+    let mut base = update.applied_to((*topic.base).clone());
+    base.topic_sys_flag = entry.topic_sys_flag.unwrap_or(base.topic_sys_flag);
+    topic.base = Arc::new(base);
+    topic
+        .extras
+        .attributes
+        .get_or_insert_default()
+        .extend(attributes.clone());
+    topic
+}
+
+/// Where the file has a setting.
+fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
+    match keys {
+        ["readQueueNums" | "writeQueueNums"] if entry.queues.is_some() => {
+            vec!["topics", name, "queues"]
+        }
+        _ => [&["topics", name], keys].concat(),
+    }
+}
+
+/// An order configuration follows the queues of its topic. Other sets keep their parts.
+async fn plan_order(
+    cx: &Context,
+    plan: &mut Plan,
+    name: &str,
+    wanted: Option<bool>,
+    write_queues: WriteQueues<'_>,
+) -> Result<(), Failure> {
+    let before = cx.admin.order_config(name).await?;
+    let value = wanted.unwrap_or(before.is_some()).then(|| {
+        with_queues(
+            before.as_deref().unwrap_or_default(),
+            write_queues,
+            OtherSets::Keep,
+        )
+    });
+    if value != before {
+        cx.admin.check_name_server_access().await?;
+    }
+    if before.is_some() && value.is_none() {
+        plan.risk(
+            cx,
+            &format!("topic {name}"),
+            &["topics", name, "order"],
+            &Risk::NoOrderConfig,
+        );
+    }
+    let settings = |value: &Option<String>| {
+        Settings::from_iter(
+            value
+                .clone()
+                .map(|value| ("orderConf".to_owned(), value.into())),
+        )
+    };
+    plan.change(
+        None,
+        format!("topic {name}"),
+        Some(settings(&before)),
+        &settings(&value),
+        Request::OrderConfig {
+            topic: name.to_owned(),
+            value,
+        },
+    );
+    Ok(())
+}

@@ -1,0 +1,202 @@
+//! Plans the sections `users` and `quotas`. Each change of a user is tried on the brokers' own type, which checks it and settles its
+//! spelling.
+
+use minimq_common::acl::internal::{UserError, Users};
+use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
+use minimq_protocol::internal::attributes::Owner;
+use serde_json::json;
+
+use super::format::{ClusterFile, PolicyEntry, User};
+use super::plan::{Plan, Request};
+use super::state::SetState;
+use crate::connection::context::Context;
+use crate::operations::topics::signed_changes;
+use crate::queries::settings::{Settings, of_attributes, of_user, policy_type};
+
+pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {
+    if let Some(set) = sets.iter().find(|set| !set.access.has_users) {
+        return plan.mistake(
+            &["users", name],
+            format!("{}: {}", set.master.broker, UserError::switched_off()),
+        );
+    }
+    let model = sets.iter().find(|set| set.access.users.contains_key(name));
+    let variable = entry.password_variable.as_ref();
+    let password = variable.and_then(|variable| std::env::var(variable).ok());
+    if let Some(variable) = variable.filter(|_| password.is_none()) {
+        cx.reach.warn(format!(
+            "{variable} is not set, so user {name} keeps its password"
+        ));
+    }
+    for set in sets {
+        let base = model
+            .filter(|_| !set.access.users.contains_key(name))
+            .unwrap_or(set);
+        let mut user = base.access.users.get(name).cloned().unwrap_or_default();
+        name.clone_into(&mut user.username);
+        user.user_type = entry.user_type.clone().or(user.user_type);
+        user.user_status = entry.user_status.clone().or(user.user_status);
+        user.password = password.clone().or(user.password);
+        if let Some(trial) = plan_login(plan, set, user, variable) {
+            plan_policies(plan, set, base, name, entry, trial);
+        }
+    }
+}
+
+/// Returns a table that has only this user.
+fn plan_login(
+    plan: &mut Plan,
+    set: &SetState,
+    user: UserInfo,
+    variable: Option<&String>,
+) -> Option<Users> {
+    let name = &user.username;
+    let before = set.access.users.get(name);
+    let path = ["users", name, "passwordVariable"];
+    match (before, &user.password) {
+        (None, None) => plan.mistake(
+            &path,
+            format!(
+                "a new user needs a password: set {}",
+                variable.map_or("this key", String::as_str)
+            ),
+        ),
+        (Some(before), Some(_)) if before.password.is_none() => {
+            plan.mistake(&path, "only a Super user can compare passwords")
+        }
+        _ => {}
+    }
+    let mut trial = Users::default();
+    let mut with_password = user.clone();
+    with_password
+        .password
+        .get_or_insert_with(|| "unknown".to_owned());
+    plan.check(&["users", name], trial.create(&with_password, true))?;
+    let mut after = trial.get(name).ok()??;
+    let mut old = before.map(of_user);
+    let mut new = of_user(&after);
+    if before.is_none_or(|before| before.password != user.password) {
+        after.password.clone_from(&user.password);
+        if let Some(old) = &mut old {
+            old.insert("password".to_owned(), json!("(old)"));
+            new.insert("password".to_owned(), json!("(new)"));
+        }
+    }
+    let request = if before.is_some() {
+        Request::UpdateUser(after)
+    } else {
+        Request::CreateUser(after)
+    };
+    plan.change(Some(set), format!("user {name}"), old, &new, request);
+    Some(trial)
+}
+
+/// `base` is the set whose policies the entries are added to: another one, if the user is new here.
+fn plan_policies(
+    plan: &mut Plan,
+    set: &SetState,
+    base: &SetState,
+    name: &str,
+    entry: &User,
+    mut trial: Users,
+) {
+    let mut acl = AclInfo::default();
+    acl.subject = format!("User:{name}");
+    for (index, policy) in entry.policies.iter().enumerate() {
+        acl.policies = vec![policy_info(policy)];
+        plan.check(
+            &["users", name, "policies", &index.to_string(), "resource"],
+            trial.clone().merge_acl(&acl),
+        );
+    }
+    if !plan.mistakes.is_empty() {
+        return;
+    }
+    acl.policies = entry.policies.iter().map(policy_info).collect();
+    for part in base
+        .access
+        .acls
+        .get(&acl.subject)
+        .into_iter()
+        .chain([&acl])
+        .filter(|part| !part.policies.is_empty())
+    {
+        plan.check(&["users", name, "policies"], trial.merge_acl(part));
+    }
+    if let Ok(Some(after)) = trial.acl(&acl.subject) {
+        let before = set.access.acls.get(&acl.subject).map(policy_settings);
+        plan.change(
+            Some(set),
+            format!("policies of {name}"),
+            before,
+            &policy_settings(&after),
+            Request::Policies(after),
+        );
+    }
+}
+
+fn policy_info(given: &PolicyEntry) -> PolicyInfo {
+    let mut entry = PolicyEntryInfo::default();
+    entry.resource.clone_from(&given.resource);
+    entry.actions.clone_from(&given.actions);
+    entry.decision.clone_from(&given.decision);
+    entry.source_ips.clone_from(&given.source_ips);
+    let mut policy = PolicyInfo::default();
+    policy.policy_type.clone_from(&given.policy_type);
+    policy.entries.push(entry);
+    policy
+}
+
+fn policy_settings(acl: &AclInfo) -> Settings {
+    let mut rules = Attributes::new();
+    for policy in &acl.policies {
+        for entry in &policy.entries {
+            let rule = rules
+                .entry(format!("{} ({})", entry.resource, policy_type(policy)))
+                .or_default();
+            let added = format!(
+                "{rule} {} {} {}",
+                entry.decision,
+                entry.actions.join("+"),
+                entry.source_ips.join("+")
+            );
+            added.trim().clone_into(rule);
+        }
+    }
+    of_attributes(Some(&rules))
+}
+
+pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile) {
+    for (account, given) in &file.quotas {
+        let path = ["quotas", account];
+        let quotas = plan.checked_attributes(&path, Owner::Account, given);
+        for set in sets {
+            let before = set.access.quotas.get(account);
+            let Some(changes) = signed_changes(before, Some(quotas.clone())) else {
+                continue;
+            };
+            if !set.access.has_acl_file
+                && !set.access.users.contains_key(account)
+                && !file.users.contains_key(account)
+            {
+                plan.mistake(
+                    &path,
+                    format!("neither the file nor {} has this user", set.master.broker),
+                );
+            }
+            let mut after = of_attributes(before);
+            after.extend(of_attributes(Some(&quotas)));
+            let request = Request::Quotas {
+                account: account.clone(),
+                changes,
+            };
+            plan.change(
+                Some(set),
+                format!("quotas of {account}"),
+                before.map(|before| of_attributes(Some(before))),
+                &after,
+                request,
+            );
+        }
+    }
+}

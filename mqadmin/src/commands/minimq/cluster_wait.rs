@@ -1,0 +1,72 @@
+//! Whether servers can do their jobs, as they say it themselves, and `clusterWait`, which waits until they can.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::{seconds, within};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::health::Health;
+use crate::queries::overview::{BrokerState, states_of};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+const DEFAULT_WAIT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "clusterWait",
+    about: "Wait until brokers have started and can do their jobs",
+    example: "clusterWait --brokers 2 --timeout 120",
+    danger: None,
+    run: &Run::of(wait),
+}];
+
+#[derive(Args)]
+struct ClusterWaitArgs {
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    /// How many there must be, masters and slaves together
+    #[arg(long, default_value = "1", value_parser = within::<usize>(0..=10_000))]
+    brokers: usize,
+    /// Gives up after this time [default: that of --timeout, else 60s]
+    #[arg(long, value_parser = seconds)]
+    seconds: Option<Duration>,
+}
+
+async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
+    let wait = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
+    let (until, seconds) = (Instant::now() + wait, wait.as_secs_f64());
+    loop {
+        match why_not_ready(cx, args, args.brokers).await {
+            None => return Ok(Report::done("the brokers are ready")),
+            Some(why) if Instant::now() >= until => {
+                return Err(Failure::Refused(format!(
+                    "not ready after {seconds} s: {why}"
+                )));
+            }
+            Some(_) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, wanted: usize) -> Option<String> {
+    let places = match cx.places(args.cluster.as_deref()).await {
+        Ok(places) if places.len() >= wanted => places,
+        Ok(places) => {
+            return Some(format!(
+                "{} of {} registered",
+                places.len(),
+                text::count_as(wanted, "broker is", "brokers are")
+            ));
+        }
+        Err(failure) => return Some(failure.describe()),
+    };
+    let mut brokers = states_of(cx, places).await;
+    // A broker that refuses this account does answer.
+    brokers.retain(|broker| broker.state != Health::NeedsAccount);
+    brokers.iter().find_map(BrokerState::notice)
+}

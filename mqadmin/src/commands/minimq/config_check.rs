@@ -1,0 +1,332 @@
+//! Checks a configuration file with the program it is for, or compares the settings of a running cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::{Args, ValueEnum};
+use minimq_common::properties_file::PropertiesFile;
+use minimq_protocol::internal::health::NEEDS_NO_SLAVE;
+use serde_json::json;
+
+use crate::connection::context::{Context, Place};
+use crate::failure::{Failure, cannot};
+use crate::options::values::{refuse_without, variant};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::brokers::config;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "configCheck",
+    about: "Check a configuration file, or compare the settings of a running cluster",
+    example: "configCheck conf/broker.conf",
+    danger: None,
+    run: &Run::of(check),
+}];
+
+#[derive(Args)]
+struct ConfigCheckArgs {
+    /// A properties file; without one the running cluster's settings are compared
+    file: Option<String>,
+    /// broker, namesrv, filtersrv or proxy; without it told from the file's keys
+    #[arg(long, value_parser = variant::<Role>)]
+    role: Option<Role>,
+    /// Without a file: only this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "file")]
+    cluster: Option<String>,
+}
+
+async fn check(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
+    refuse_without(args.role.is_some() && args.file.is_none(), "--role", "FILE")?;
+    match args.file.as_deref() {
+        Some(path) => check_file(args, path),
+        None => compare(cx, args).await,
+    }
+}
+
+/// The kind of server that a file is for.
+#[derive(Clone, Copy, ValueEnum)]
+enum Role {
+    Broker,
+    Namesrv,
+    Filtersrv,
+    Proxy,
+}
+
+impl Role {
+    fn by_keys(file: &PropertiesFile) -> Self {
+        let has = |key| file.get(key).is_some();
+        if has("connectWhichBroker") {
+            Self::Filtersrv
+        } else if has("kvConfigPath") || has("orderMessageEnable") {
+            Self::Namesrv
+        } else {
+            Self::Broker
+        }
+    }
+}
+
+fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
+    let bytes = std::fs::read(path).map_err(cannot("read", path))?;
+    let file = PropertiesFile::parse(&bytes)
+        .map_err(|error| Failure::Refused(format!("{path}: {error}")))?;
+    let role = args.role.unwrap_or_else(|| Role::by_keys(&file));
+    let role = role.to_possible_value().unwrap_or_default();
+    let role = role.get_name();
+    let program = beside(&format!("mq{role}"))?;
+    let output = Command::new(&program)
+        .args(["-c", path, "-t"])
+        .stdin(Stdio::null())
+        .output()
+        .map_err(cannot("run", program.display()))?;
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let warnings: Vec<&str> = said.lines().filter(|line| !line.is_empty()).collect();
+    if !output.status.success() {
+        return Err(Failure::Refused(warnings.join("\n")));
+    }
+    let good = "the configuration is good";
+    let report =
+        Report::new(json!({ "file": path, "role": role, "good": true, "warnings": warnings }));
+    Ok(warnings
+        .iter()
+        .fold(report, |report, line| report.painted(Colour::Yellow, *line))
+        .painted(Colour::Green, good))
+}
+
+/// A program in the same folder as this one.
+fn beside(name: &str) -> Result<PathBuf, Failure> {
+    let own = std::env::current_exe()
+        .map_err(|error| Failure::io("cannot find this program's folder", error))?;
+    let program = own.parent().unwrap_or(Path::new(".")).join(name);
+    if program.exists() {
+        return Ok(program);
+    }
+    Err(Failure::NotFound(format!(
+        "{} is not there: the file is checked by the program it is for",
+        program.display()
+    )))
+}
+
+/// Settings that should be the same at all brokers of a cluster, and why.
+const ALIKE: &[(&str, &str)] = &[
+    (
+        "messageDelayLevel",
+        "a delayed message would wait for another time at each broker",
+    ),
+    (
+        "maxMessageSize",
+        "a message that one broker takes would be refused by another",
+    ),
+    (
+        "autoCreateTopicEnable",
+        "whether a topic is made on demand would depend on the broker that is asked",
+    ),
+    (
+        "autoCreateSubscriptionGroup",
+        "whether a group is made on demand would depend on the broker that is asked",
+    ),
+    (
+        "enablePropertyFilter",
+        "SQL subscriptions would fail at some brokers",
+    ),
+    (
+        "aclEnable",
+        "some brokers would take requests without an account",
+    ),
+    (
+        "flushDiskType",
+        "how safe a message is would depend on its queue",
+    ),
+    ("msgTraceTopicName", "traces would go to different topics"),
+    (
+        "transactionCheckInterval",
+        "transactions would be checked at another pace",
+    ),
+    (
+        "transactionTimeOut",
+        "transactions would be checked at another time",
+    ),
+    (
+        "fileReservedTime",
+        "messages would live for another time at each broker",
+    ),
+    (
+        "deadLetterReserveTime",
+        "dead letters would live for another time at each broker",
+    ),
+];
+
+/// A difference or a problem.
+struct Finding {
+    what: String,
+    why: &'static str,
+}
+
+/// A broker's keys, and its flag [`NEEDS_NO_SLAVE`].
+async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap<String, String>> {
+    let mut settings = config(cx, addr).await?;
+    let mut stats = cx.admin.broker_runtime(addr).await.unwrap_or_default();
+    settings.extend(stats.remove_entry(NEEDS_NO_SLAVE));
+    Ok(settings)
+}
+
+async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
+    let places = cx.members(args.cluster.as_deref()).await?;
+    let (settings, missing) = cx
+        .each_place(&places, |place| settings_of(cx, &place.addr))
+        .await;
+    if settings.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "no broker returned its settings: {}",
+            missing.join("; ")
+        )));
+    }
+    let findings = findings(&settings);
+    let json: Vec<_> = findings
+        .iter()
+        .map(|one| json!({ "what": one.what, "why": one.why }))
+        .collect();
+    let mut report = Report::new(json!({ "brokers": settings.len(), "findings": json }));
+    for one in &findings {
+        report = report
+            .painted(Colour::Yellow, &*one.what)
+            .line(format!("  {}", one.why));
+    }
+    if findings.is_empty() {
+        report = report.painted(
+            Colour::Green,
+            format!(
+                "{} looked at, nothing found",
+                text::count(settings.len(), "broker")
+            ),
+        );
+    }
+    Ok(report.missing(missing))
+}
+
+fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let clusters: BTreeSet<&str> = settings
+        .iter()
+        .map(|(place, _)| place.cluster.as_str())
+        .collect();
+    for cluster in clusters {
+        for (key, why) in ALIKE {
+            let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let own = settings
+                .iter()
+                .filter(|(place, _)| place.cluster == cluster);
+            for (place, table) in own {
+                if let Some(value) = table.get(*key) {
+                    values.entry(value).or_default().push(&place.addr);
+                }
+            }
+            if values.len() > 1 {
+                let parts: Vec<String> = values
+                    .iter()
+                    .map(|(value, addrs)| format!("\"{value}\" at {}", addrs.join(", ")))
+                    .collect();
+                found.push(Finding {
+                    what: format!("{key} differs in {cluster}: {}", parts.join("; ")),
+                    why,
+                });
+            }
+        }
+    }
+    for (place, table) in settings {
+        let is = |key: &str, value: &str| {
+            table
+                .get(key)
+                .is_some_and(|v| v.eq_ignore_ascii_case(value))
+        };
+        let mut add = |what: String, why| {
+            found.push(Finding {
+                what: format!("{}: {what}", place.addr),
+                why,
+            })
+        };
+        if is("brokerRole", "SYNC_MASTER")
+            && !is(NEEDS_NO_SLAVE, "true")
+            && !settings
+                .iter()
+                .any(|(other, _)| other.broker == place.broker && other.id != 0)
+        {
+            add(
+                "brokerRole=SYNC_MASTER and no slave is registered".to_owned(),
+                "every send is answered SLAVE_NOT_AVAILABLE; start a slave, or set ASYNC_MASTER",
+            );
+        }
+        if is("brokerRole", "SLAVE") != (place.id != 0) {
+            add(
+                format!(
+                    "brokerRole={} and broker id {}",
+                    table.get("brokerRole").cloned().unwrap_or_default(),
+                    place.id
+                ),
+                "a master has id 0 and a slave another",
+            );
+        }
+        let ip = place.addr.rsplit_once(':').map_or("", |(host, _)| host);
+        if ["0.0.0.0", "[::]"].contains(&ip) {
+            add(
+                "advertises an address that nobody can connect to".to_owned(),
+                "set brokerIP1 to an address that clients reach",
+            );
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differences_and_lonely_masters_are_found() {
+        let place = |broker: &str, id, addr: &str| Place {
+            cluster: "C".to_owned(),
+            broker: broker.to_owned(),
+            id,
+            addr: addr.to_owned(),
+        };
+        let table = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
+            pairs
+                .iter()
+                .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+                .collect()
+        };
+        let (a, b, s) = (
+            place("a", 0, "10.0.0.1:1"),
+            place("b", 0, "0.0.0.0:1"),
+            place("a", 1, "10.0.0.3:1"),
+        );
+        let settings = [
+            (
+                &a,
+                table(&[("maxMessageSize", "1"), ("brokerRole", "SYNC_MASTER")]),
+            ),
+            (
+                &b,
+                table(&[("maxMessageSize", "2"), ("brokerRole", "SYNC_MASTER")]),
+            ),
+            (
+                &s,
+                table(&[("maxMessageSize", "1"), ("brokerRole", "ASYNC_MASTER")]),
+            ),
+        ];
+        let texts: Vec<String> = findings(&settings)
+            .into_iter()
+            .map(|one| one.what)
+            .collect();
+        assert_eq!(
+            texts,
+            [
+                "maxMessageSize differs in C: \"1\" at 10.0.0.1:1, 10.0.0.3:1; \"2\" at 0.0.0.0:1",
+                "0.0.0.0:1: brokerRole=SYNC_MASTER and no slave is registered",
+                "0.0.0.0:1: advertises an address that nobody can connect to",
+                "10.0.0.3:1: brokerRole=ASYNC_MASTER and broker id 1",
+            ]
+        );
+    }
+}

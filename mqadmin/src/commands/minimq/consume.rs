@@ -1,0 +1,365 @@
+//! `consume`: copies the messages of a topic to a file or a pipe.
+
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use minimq_client::admin::Expression;
+use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, StartFrom};
+use minimq_common::internal::escape_line;
+use minimq_protocol::{name, perm};
+use serde_json::json;
+
+use super::last_messages::newest;
+use crate::commands::shared::formats::{Charset, message_json, message_line};
+use crate::connection::context::Context;
+use crate::dialect;
+use crate::failure::{Failure, cannot};
+use crate::options::period::Period;
+use crate::options::values::{integer, refuse_without, seconds, variant};
+use crate::output::report::{Form, Report, print, warn};
+use crate::output::text;
+use crate::queries::selection::{Content, Selection};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+const DEFAULT_IDLE: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(200);
+/// For how long the last commit is repeated.
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "consume",
+    about: "Read messages of a topic to standard output or a file",
+    example: "consume Orders --each json --file orders.jsonl",
+    danger: None,
+    run: &Run::of(consume),
+}];
+
+#[derive(Args)]
+struct ConsumeArgs {
+    /// The topic
+    topic: String,
+    /// Consumes as this group and stores its offsets; without it nothing is stored
+    #[arg(short, long)]
+    group: Option<String>,
+    #[command(flatten)]
+    period: Period,
+    #[command(flatten)]
+    content: Content,
+    /// To this file instead of standard output
+    #[arg(short, long)]
+    file: Option<String>,
+    /// How a message is written: text, body (and a line end), or json [default: text]
+    #[arg(long, value_parser = variant::<Layout>)]
+    each: Option<Layout>,
+    /// Maximum number of messages; 0: no limit
+    #[arg(short = 'c', long, default_value = "0", value_parser = integer::<u64>)]
+    max: u64,
+    /// Shows the newest N messages that match
+    #[arg(long, conflicts_with = "group", value_parser = integer::<usize>)]
+    last: Option<usize>,
+    /// With -g: stops after this time without a message; 0: never [default: 2s]
+    #[arg(long, value_parser = seconds)]
+    idle: Option<Duration>,
+}
+
+/// How a message is written.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Layout {
+    Text,
+    Body,
+    Json,
+}
+
+/// Writes consumed messages.
+struct Output<'g> {
+    path: Option<&'g str>,
+    /// Opened for the first message, so that a command that fails at once leaves the old file.
+    file: Option<std::io::BufWriter<std::fs::File>>,
+    each: Layout,
+    written: u64,
+    most: u64,
+}
+
+impl<'g> Output<'g> {
+    fn of(args: &'g ConsumeArgs, form: Form) -> Result<Self, Failure> {
+        let path = args.file.as_deref().filter(|path| *path != "-");
+        let each = match (args.each, form) {
+            (Some(Layout::Text | Layout::Body), Form::Json) if path.is_none() => {
+                return Err(Failure::Usage(
+                    "--each and --output json ask for different forms: give only one of them"
+                        .to_owned(),
+                ));
+            }
+            (Some(each), _) => each,
+            (None, Form::Json) => Layout::Json,
+            (None, Form::Text) => Layout::Text,
+        };
+        Ok(Self {
+            path,
+            file: None,
+            each,
+            written: 0,
+            most: match args.max {
+                0 => u64::MAX,
+                most => most,
+            },
+        })
+    }
+
+    fn open(&mut self) -> Result<(), Failure> {
+        if let Some(path) = self.path.filter(|_| self.file.is_none()) {
+            let file = std::fs::File::create(path).map_err(cannot("write", path))?;
+            self.file = Some(std::io::BufWriter::new(file));
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.written >= self.most
+    }
+
+    fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
+        let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
+        let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
+        let mut bytes = match self.each {
+            Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
+            Layout::Body => message.body().to_vec(),
+            Layout::Json => escaped(&message_json(message).to_string()),
+            Layout::Text if self.path.is_some() => {
+                escaped(&Charset::Utf8.stock_line(&message.queue().broker_name, message, true))
+            }
+            Layout::Text => escaped(&message_line(message, true)),
+        };
+        bytes.push(b'\n');
+        self.written += 1;
+        self.open()?;
+        match &mut self.file {
+            Some(file) => file
+                .write_all(&bytes)
+                .map_err(|error| Failure::io("cannot write the message", error)),
+            None if self.each == Layout::Body => std::io::stdout()
+                .lock()
+                .write_all(&bytes)
+                .map_err(|_| Failure::ReaderGone),
+            None => print(&String::from_utf8_lossy(&bytes)),
+        }
+    }
+
+    fn finish(mut self) -> Outcome {
+        self.open()?;
+        let (Some(path), Some(file)) = (self.path, &mut self.file) else {
+            return Ok(Report::shown());
+        };
+        file.flush()
+            .map_err(|error| Failure::io("cannot write the last messages", error))?;
+
+        Ok(
+            Report::new(json!({ "file": path, "messages": self.written })).line(format!(
+                "{} written to {path}",
+                text::count(self.written, "message")
+            )),
+        )
+    }
+}
+
+async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
+    let topic = &args.topic;
+    refuse_without(
+        args.idle.is_some() && args.group.is_none(),
+        "--idle",
+        "--group",
+    )?;
+    let selection = Selection::new(&args.period, &args.content)?;
+    for (option, is_given) in [
+        ("--begin", args.period.begin.is_some()),
+        ("--end", args.period.end.is_some()),
+        ("--where", args.content.condition.is_some()),
+        ("--text", args.content.text.is_some()),
+    ] {
+        if is_given && args.group.is_some() {
+            return Err(Failure::Usage(format!(
+                "with -g, the group would lose the messages that {option} passes over: leave out -g"
+            )));
+        }
+    }
+    let mut output = Output::of(args, cx.form)?;
+    cx.expect_sets_of(topic).await?;
+    let route = cx.admin.topic_route(topic).await?;
+    for set in route
+        .data
+        .queue_datas
+        .iter()
+        .filter(|set| !perm::is_readable(set.perm))
+    {
+        cx.reach.warn(format!(
+            "the messages at {} are left out, because topic {topic} is {} there",
+            set.broker_name,
+            dialect::permission(set.perm)
+        ));
+    }
+    if let Some(path) = args
+        .file
+        .as_deref()
+        .filter(|path| cx.dry_run && *path != "-")
+    {
+        return Ok(Report::done(format!(
+            "would write messages of {topic} to {path}"
+        )));
+    }
+    if let Some(last) = args.last {
+        let found = newest(cx, topic, &selection, last).await?;
+        for message in found.matches.iter().rev().take(output.most as usize) {
+            output.write(message)?;
+        }
+        return Ok(output
+            .finish()?
+            .with_warnings(selection.take_warning())
+            .missing(found.missing));
+    }
+    let Some(group) = args.group.as_deref() else {
+        for queue in route.readable.iter() {
+            if output.is_full() {
+                break;
+            }
+            let offsets = selection.offsets(cx, queue).await?;
+            let write = |message| {
+                output.write(&message)?;
+                Ok(!output.is_full())
+            };
+            selection.walk(cx, queue, offsets, write).await?;
+        }
+        return Ok(output.finish()?.with_warnings(selection.take_warning()));
+    };
+    consume_as(cx, args, group, &selection, output).await
+}
+
+/// Whether a group has had retries or dead letters. Other groups get no offsets in their empty retry topics.
+async fn has_failed_messages(cx: &Context, group: &str) -> bool {
+    for topic in [name::dlq_topic(group), name::retry_topic(group)] {
+        if let Ok(route) = cx.admin.topic_route(&topic).await {
+            let ends = cx
+                .all(&route.readable, |queue| cx.admin.max_offset(queue))
+                .await;
+            if ends.iter().flatten().any(|end| *end > 0) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// All topics of a group share its retry queues. Stops at a retry that was not asked for, which the group would otherwise lose.
+async fn leave_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
+    consumer.pause(std::slice::from_ref(retry.queue()))?;
+    consumer.seek(retry.queue(), retry.queue_offset()).await?;
+    warn(&format!(
+        "mqadmin: warning: the group's retries at {} wait behind a message of topic {} that this command does not select",
+        retry.queue().broker_name,
+        retry.topic()
+    ));
+    Ok(())
+}
+
+async fn consume_as(
+    cx: &Context,
+    args: &ConsumeArgs,
+    group: &str,
+    selection: &Selection,
+    mut output: Output<'_>,
+) -> Outcome {
+    let topic = &args.topic;
+    if cx.dry_run {
+        return Ok(Report::done(format!(
+            "would consume {topic} as group {group}"
+        )));
+    }
+    let filter = match selection.expression() {
+        Expression::Tags(tags) => Filter::tags(tags),
+        Expression::Sql(sql) => Filter::sql(sql),
+    };
+    let mut builder = cx
+        .client
+        .pull_consumer(group)
+        .start_from(StartFrom::Beginning)
+        .subscribe(topic, filter)
+        .auto_commit(false)
+        .max_polled(1);
+    let retries = name::retry_topic(group);
+    if *topic != retries && *topic != name::dlq_topic(group) && has_failed_messages(cx, group).await
+    {
+        builder = builder.subscribe(&retries, Filter::all());
+    }
+    let consumer = builder.start().await?;
+    let idle = match args.idle.unwrap_or(DEFAULT_IDLE) {
+        Duration::ZERO => Duration::MAX,
+        idle => idle,
+    };
+    // Also after a failure the consumer must shut down, or its queue locks would block the next run.
+    let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
+    let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
+    let failing = Vec::from_iter(failing.map(|(queue, error)| {
+        format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
+    }));
+    // A consumer keeps trying when its group is refused, and would seem to have found nothing.
+    let mut errors = consumer
+        .status()
+        .problems
+        .into_iter()
+        .map(|problem| problem.error);
+    let refusal = errors
+        .find(|error| error.kind() == ErrorKind::PermissionDenied)
+        .filter(|_| output.written == 0);
+    consumer.shutdown().await;
+    copied?;
+    if let Some(refusal) = refusal {
+        return Err(refusal.into());
+    }
+    Ok(output.finish()?.missing(failing))
+}
+
+async fn copy_until_idle(
+    consumer: &PullConsumer,
+    topic: &str,
+    selection: &Selection,
+    output: &mut Output<'_>,
+    idle: Duration,
+) -> Result<(), Failure> {
+    let mut last = Instant::now();
+    let mut failing_since = None;
+    loop {
+        let polled = if output.is_full() {
+            Vec::new()
+        } else {
+            consumer.poll(POLL).await?
+        };
+        for message in polled {
+            let is_selected = selection.keeps(&message);
+            let is_retry = message.queue().topic != topic;
+            if is_retry && !(is_selected && message.topic() == topic) {
+                leave_retry(consumer, &message).await?;
+            } else if is_selected {
+                output.write(&message)?;
+            }
+            last = Instant::now();
+        }
+        // Commit only what was written.
+        if let Some(file) = &mut output.file {
+            file.flush()
+                .map_err(|error| Failure::io("cannot write the messages", error))?;
+        }
+        let is_done = output.is_full() || last.elapsed() >= idle;
+        match consumer.commit().await {
+            Ok(()) if failing_since.take().is_some() => last = Instant::now(),
+            Ok(()) if is_done => return Ok(()),
+            Ok(()) => {}
+            Err(error) => {
+                let since = *failing_since.get_or_insert_with(Instant::now);
+                if !error.is_retryable() || is_done && since.elapsed() > FAILOVER_TIME {
+                    return Err(error.into());
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+    }
+}

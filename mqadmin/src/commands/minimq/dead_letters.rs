@@ -1,0 +1,245 @@
+//! Dead letters: lists those that are not handled, sends them to their group again, or discards them. Brokers remember which are
+//! handled.
+
+use clap::Args;
+use minimq_client::Delivery;
+use minimq_protocol::name;
+use serde_json::json;
+
+use crate::commands::shared::formats::{body_text, describe, message_json};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::operations::dead_letters::{self, Handled, Handling};
+use crate::options::values::within;
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// Most characters of an error in a table.
+const ERROR_WIDTH: usize = 120;
+const DEFAULT_MAX: usize = 100;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "deadLetterList",
+        about: "List the dead letters that are not handled, with error and attempts",
+        example: "deadLetterList -g billing --begin -2h",
+        danger: None,
+        run: &Run::of(list),
+    },
+    CommandSpec {
+        name: "deadLetterReplay",
+        about: "Send dead letters to their group again",
+        example: "deadLetterReplay -g billing --all",
+        danger: Some("delivers dead letters to the group again"),
+        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Replay).await),
+    },
+    CommandSpec {
+        name: "deadLetterDiscard",
+        about: "Give up on dead letters, so that they no longer count",
+        example: "deadLetterDiscard -g billing -k order-17",
+        danger: Some("takes dead letters off the list without delivering them"),
+        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Discard).await),
+    },
+];
+
+#[derive(Args)]
+pub(crate) struct DeadLetterListArgs {
+    /// The consumer group; without it, how many each group has
+    #[arg(short, long)]
+    group: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
+    /// Most dead letters [default: 100]
+    #[arg(long, value_parser = within(1..=MOST_LISTED))]
+    max: Option<usize>,
+}
+
+#[derive(Args)]
+pub(crate) struct HandleArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    #[command(flatten)]
+    selection: Selection,
+    /// All of them, instead of a selection
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct ShowArgs {
+    /// The consumer group
+    group: String,
+    #[command(flatten)]
+    selection: Selection,
+    /// Most dead letters, the oldest first
+    #[arg(long, default_value = "10", value_parser = within::<usize>(1..=1000))]
+    max: usize,
+}
+
+const COLUMNS: &[Column<Letter>] = &[
+    ("#Since", "stored", |one| {
+        shown(one.stored_ms, text::time_or_na(one.stored_ms))
+    }),
+    ("#Message ID", "id", |one| {
+        shown(&*one.id, text::one_line(&one.id, usize::MAX))
+    }),
+    ("#Topic", "topic", |one| {
+        shown(&*one.topic, text::one_line(&one.topic, usize::MAX))
+    }),
+    ("#Tags", "tags", |one| {
+        let tag = one.tag.as_deref();
+        shown(tag, text::one_line(tag.unwrap_or_default(), usize::MAX))
+    }),
+    ("#Keys", "keys", |one| {
+        let keys = text::one_line(&one.keys.join(" "), usize::MAX);
+        shown(one.keys.clone(), keys)
+    }),
+    ("#Attempts", "attempts", |one| same(one.attempts)),
+    ("#Error", "error", |one| {
+        let error = one.error.as_deref();
+        shown(error, text::one_line(error.unwrap_or("-"), ERROR_WIDTH))
+    }),
+    ("", "broker", |one| same(&*one.broker)),
+    ("", "queueOffset", |one| same(one.offset)),
+    ("", "offsetId", |one| same(&*one.offset_id)),
+];
+
+pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
+    let (selection, max) = (&args.selection, args.max.unwrap_or(DEFAULT_MAX));
+    let Some(group) = args.group.as_deref() else {
+        if !selection.is_all() || args.max.is_some() {
+            let why = "a selection and --max need a group, as in `mqadmin dlq list GROUP`";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        cx.expect_all_sets(Needs::AnyMember).await?;
+        let (counts, missing) = counts(cx).await?;
+        let columns: &[Column<(String, i64)>] = &[
+            ("#Group", "group", |(group, _)| same(&**group)),
+            ("#Dead Letters", "count", |(_, count)| same(*count)),
+        ];
+        return Ok(Report::default().columns(&counts, columns).missing(missing));
+    };
+    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    let all = DeadLetters::of(cx, group).await?;
+    let mut letters = all
+        .oldest(cx, selection, max + 1, &all.bar(), Letter::of)
+        .await?;
+    let (total, more) = (all.count(), letters.len() > max);
+    letters.truncate(max);
+    Ok(Report::default()
+        .columns(&letters, COLUMNS)
+        .wrap_json(
+            |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
+        )
+        .line(summary(letters.len(), total, more))
+        .missing(all.missing))
+}
+
+/// The oldest of the selected letters, in full.
+pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
+    let group = &args.group;
+    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    let all = DeadLetters::of(cx, group).await?;
+    let selection = &args.selection;
+    let mut letters = all
+        .oldest(cx, selection, args.max + 1, &all.bar(), Delivery::clone)
+        .await?;
+    if letters.is_empty() && !selection.is_all() && all.missing.is_empty() {
+        return Err(all.none_matches(group));
+    }
+    let (total, more) = (all.count(), letters.len() > args.max);
+    letters.truncate(args.max);
+    let messages = Vec::from_iter(letters.iter().map(message_json));
+    let mut report =
+        Report::new(json!({ "group": group, "total": total, "more": more, "messages": messages }));
+    for message in &letters {
+        let letter = Letter::of(message);
+        let facts = [
+            ("Message ID:", letter.id),
+            ("Sent to:", letter.topic),
+            ("Attempts:", letter.attempts.to_string()),
+            ("Error:", letter.error.unwrap_or_else(|| "-".to_owned())),
+        ];
+        let body = body_text(message.body()).into_owned();
+        report = if dialect::is_plain() {
+            body_first(report, message, body, &facts)
+        } else {
+            let facts = facts.map(|(label, value)| format!("{label:<20} {value}"));
+            describe(report.lines(facts), message, body)
+        };
+        report = report.line("");
+    }
+    Ok(report
+        .line(summary(letters.len(), total, more))
+        .missing(all.missing))
+}
+
+fn body_first(
+    report: Report,
+    message: &Delivery,
+    body: String,
+    facts: &[(&str, String)],
+) -> Report {
+    let origin = [
+        ("Sent at:", text::time_or_na(message.born_ms())),
+        ("Sent by:", message.born_host().to_string()),
+        ("Dead since:", text::time_or_na(message.stored_ms())),
+    ];
+    report
+        .line(body)
+        .lines(
+            facts
+                .iter()
+                .chain(&origin)
+                .map(|(label, value)| format!("  {label:<11} {value}")),
+        )
+        .line("  Properties:")
+        .lines(
+            message
+                .properties()
+                .iter()
+                .map(|(name, value)| format!("    {name}={value}")),
+        )
+}
+
+fn summary(shown: usize, total: i64, has_more: bool) -> String {
+    let hint = if has_more { " --max shows more." } else { "" };
+    format!("{shown} of {}.{hint}", text::count(total, "dead letter"))
+}
+
+pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
+    let (group, selection) = (&args.group, &args.selection);
+    if selection.is_all() != args.all {
+        return Err(Failure::Usage(
+            "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
+        ));
+    }
+    let Handled {
+        count,
+        left,
+        missing,
+    } = dead_letters::handle(cx, group, selection, handling).await?;
+    let line = match handling {
+        Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
+        Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
+    };
+    let is_waiting = handling == Handling::Replay
+        && count > 0
+        && cx.admin.consumer_connections(group, None).await.is_err();
+    let waiting = is_waiting.then(|| {
+        let topic = name::retry_topic(group);
+        format!("The group does not run. They wait in {topic}, which push consumers, receivers and `mqadmin topic consume -g` read. Other pull consumers do not.")
+    });
+    Ok(
+        Report::new(json!({ "group": group, "count": count, "left": left }))
+            .line(format!("{line}, left: {left}"))
+            .lines(waiting)
+            .missing(missing),
+    )
+}

@@ -1,0 +1,94 @@
+//! `cluster health`: shows the nodes of a cluster and its problems, with their effects and remedies.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::commands::shared::node_table;
+use crate::connection::context::Context;
+use crate::dialect;
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, look};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "clusterDiagnose",
+    about: "Find the problems of a cluster, each with its effect and remedy",
+    example: "clusterDiagnose",
+    danger: None,
+    run: &Run::of(diagnose),
+}];
+
+#[derive(Args)]
+struct ClusterDiagnoseArgs {
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    limits: Limits,
+    /// Ends with status 4 if there is an error
+    #[arg(long)]
+    check: bool,
+}
+
+async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
+    let Diagnosis {
+        state,
+        brokers,
+        findings: found,
+        missing,
+    } = look(cx, args.cluster.as_deref(), args.limits).await?;
+    let json: Vec<_> = found
+        .iter()
+        .map(|one| {
+            let mut json = json!({
+                "severity": match one.severity { Severity::Error => "error", Severity::Warning => "warning" },
+                "kind": one.kind, "what": one.what, "reason": one.reason, "remedy": one.remedy,
+            });
+            if let Some(Blocker { queue, offset, id, keys }) = &one.blocker {
+                json["message"] = json!({
+                    "group": one.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
+                    "offset": offset, "id": id, "keys": keys,
+                });
+            }
+            json
+        })
+        .collect();
+    let report = if dialect::is_plain() {
+        node_table::text(&state).line("")
+    } else {
+        Report::default()
+    };
+    let report = report.with_json(json!({ "brokers": brokers, "findings": json }));
+    let mut report = node_table::with_fields(report, &state);
+    for one in &found {
+        let (colour, mark) = match one.severity {
+            Severity::Error => (Colour::Red, "ERROR"),
+            Severity::Warning => (Colour::Yellow, "WARN"),
+        };
+        report = report
+            .painted(colour, format!("{mark} {}: {}", one.kind, one.what))
+            .line(format!("  why:    {}", one.reason))
+            .line(format!("  remedy: {}", one.remedy));
+    }
+    if found.is_empty() {
+        let checked = text::count(brokers, state.noun());
+        let line = match dialect::is_plain() {
+            true if missing.is_empty() => format!("All is well: {checked} checked."),
+            true => "No problem was found, but the check is incomplete.".to_owned(),
+            false => format!(
+                "{} looked at, nothing found",
+                text::count(brokers, "broker")
+            ),
+        };
+        report = report.painted(Colour::Green, line);
+    }
+    let errors = found
+        .iter()
+        .filter(|one| one.severity == Severity::Error)
+        .count();
+    if errors > 0 && args.check {
+        report = report.partly(format!("errors found: {errors}"));
+    }
+    Ok(report.missing(missing))
+}

@@ -1,0 +1,553 @@
+//! Deploys filters by name, attaches them to groups, and lists both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_client::admin::{ClusterFilters, FilterChange};
+use minimq_common::similar::most_similar;
+use minimq_protocol::body::{FilterAttachment, FilterNote};
+use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::internal::on_error::OnError;
+use serde_json::json;
+
+use super::compile_notice::CompileProgress;
+use super::wasm::{check_module, read_module};
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
+use crate::options::values::WrongValue;
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::body_text::json_of;
+use crate::queries::filter_deploy::{
+    Attachment, Version, attachments, missed, parameters_text, versions,
+};
+use crate::queries::where_filter::WhereFilter;
+use crate::queries::where_trial::Trial;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "filterDeploy",
+        about: "Check a filter module, and store it as the next version of a name",
+        example: "filterDeploy affordable affordable.wasm",
+        danger: None,
+        run: &Run::of(deploy),
+    },
+    CommandSpec {
+        name: "filterAttach",
+        about: "Let a group get only the messages that a filter or an expression keeps",
+        example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
+        danger: None,
+        run: &Run::of(attach),
+    },
+    CommandSpec {
+        name: "filterDetach",
+        about: "Let a group get all messages of a topic again",
+        example: "filterDetach -g bargain-hunters -t Orders",
+        danger: Some("lets the group get all messages of the topic"),
+        run: &Run::of(detach),
+    },
+    CommandSpec {
+        name: "filterDelete",
+        about: "Delete versions of a deployed filter that are not in use",
+        example: "filterDelete affordable@1",
+        danger: Some("deletes the module"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "filterVersions",
+        about: "List the versions of deployed filters",
+        example: "filterVersions",
+        danger: None,
+        run: &Run::of(async |cx, (): &()| list_versions(cx).await),
+    },
+    CommandSpec {
+        name: "filterAttachments",
+        about: "List the groups that have a deployed filter, with its figures",
+        example: "filterAttachments -g bargain-hunters",
+        danger: None,
+        run: &Run::of(list_attachments),
+    },
+];
+
+#[derive(Args)]
+struct FilterDeployArgs {
+    /// The filter's name
+    name: String,
+    /// The module: binary, text or base64
+    module: String,
+}
+
+#[derive(Args)]
+struct FilterAttachArgs {
+    /// NAME for the newest version, or NAME@VERSION
+    filter: Option<String>,
+    /// In place of a filter: an expression over the JSON body and the properties, as "$.total > 100"
+    #[arg(long = "where", conflicts_with = "filter")]
+    condition: Option<WhereFilter>,
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// A parameter of the filter, as NAME=VALUE; may be repeated
+    #[arg(long = "param", conflicts_with = "condition")]
+    parameters: Vec<Parameter>,
+    /// No parameters. Without this or --param, another version of the same name keeps them
+    #[arg(long, conflicts_with = "condition")]
+    no_params: bool,
+    /// If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
+    #[arg(long, value_parser = on_error)]
+    on_error: Option<&'static str>,
+}
+
+#[derive(Args)]
+struct FilterDetachArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct FilterDeleteArgs {
+    /// NAME@VERSION, or NAME for all versions
+    filter: String,
+}
+
+#[derive(Args)]
+struct FilterAttachmentsArgs {
+    /// Only this group, with the last failures and log lines
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+}
+
+/// Name and version of `NAME@VERSION`. The version of `NAME` is 0.
+pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
+    let Some((name, version)) = filter.split_once('@') else {
+        return Ok((filter, 0));
+    };
+    let version = version.parse().ok().filter(|version| *version > 0);
+    let wrong = || {
+        Failure::Usage(format!(
+            "{filter}: a version is a number from 1, as in {name}@3"
+        ))
+    };
+    Ok((name, version.ok_or_else(wrong)?))
+}
+
+#[derive(Clone)]
+pub(crate) struct Parameter {
+    name: String,
+    value: String,
+}
+
+impl FromStr for Parameter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text
+            .split_once('=')
+            .filter(|(name, _)| !name.trim().is_empty());
+        let (name, value) =
+            parts.ok_or_else(|| format!("--param takes NAME=VALUE, not {text:?}"))?;
+        Ok(Self {
+            name: name.trim().to_owned(),
+            value: value.to_owned(),
+        })
+    }
+}
+
+pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>, Failure> {
+    let mut parameters = BTreeMap::new();
+    for Parameter { name, value } in given {
+        if parameters.insert(name.clone(), value.clone()).is_some() {
+            return Err(Failure::Usage(format!(
+                "the parameter {name} is given twice"
+            )));
+        }
+    }
+    Ok(parameters)
+}
+
+fn error_policy(policy: &str) -> String {
+    let effect = match OnError::parse(policy) {
+        _ if !dialect::is_plain() => return format!("on an error: {policy}"),
+        OnError::Pass => "the group gets the message",
+        OnError::Drop => "the message is dropped",
+        OnError::DeadLetter => "the message becomes a dead letter",
+        OnError::Fail => "the group waits",
+    };
+    format!("If the filter fails, {effect}.")
+}
+
+/// One of [`FilterAttachment::ON_ERROR`].
+fn on_error(text: &str) -> Result<&'static str, WrongValue> {
+    let known = FilterAttachment::ON_ERROR;
+    let found = known.iter().copied().find(|policy| *policy == text);
+    found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
+}
+
+/// Names the brokers, because name servers forget one that has been away for long.
+async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
+    let mut lagging = Vec::new();
+    for catalog in cx
+        .topology()
+        .await
+        .map(|topology| topology.catalogs)
+        .unwrap_or_default()
+    {
+        if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
+            // The sets that were not reached get the change from the catalog.
+            change
+                .missed
+                .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
+            lagging.extend(
+                confirm(
+                    cx,
+                    &catalog.asking(master),
+                    Subject::Kinds(&[Kind::Filter, Kind::Attachment]),
+                )
+                .await
+                .missing,
+            );
+        }
+    }
+    let missed = missed(&change.missed).into_iter();
+    Report::new(json!({ "version": change.version, "brokers": change.done }))
+        .line(format!("{line} at {}", change.done.join(", ")))
+        .missing(missed.map(|line| format!("{line}; {remedy}")))
+        .missing(lagging)
+}
+
+async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
+    let (name, path) = (&args.name, &args.module);
+    let module = read_module(path)?;
+    check_module(path, &module)?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let before = cx.admin.deployed_filters().await?;
+    let progress = CompileProgress::start(name, module.len());
+    let change = cx.admin.deploy_filter(name, module).await?;
+    drop(progress);
+    let line = format!("{name}@{} is deployed", change.version);
+    let report = changed(
+        cx,
+        change,
+        &line,
+        "`mqadmin filter attach` gives that broker the version later",
+    )
+    .await;
+    Ok(report.lines(displaced(cx, &before).await))
+}
+
+/// A line that names the versions which brokers have deleted since `before`.
+async fn displaced(cx: &Context, before: &ClusterFilters) -> Option<String> {
+    let now = cx
+        .admin
+        .deployed_filters()
+        .await
+        .ok()
+        .filter(|now| now.missed.is_empty())?;
+    let gone = versions(before)
+        .into_iter()
+        .map(|row| row.version)
+        .filter(|old| now.find(&old.name, old.version).is_err());
+    let names = Vec::from_iter(gone.map(|old| format!("{}@{}", old.name, old.version)));
+    (!names.is_empty()).then(|| format!("deleted to make room: {}", names.join(", ")))
+}
+
+/// The attachment as the command line gives it, without its policy.
+fn wanted(args: &FilterAttachArgs) -> Result<FilterAttachment, Failure> {
+    let (group, topic) = (&args.group, &args.topic);
+    if let Some(condition) = &args.condition {
+        return Ok(FilterAttachment::of_expression(
+            condition.text(),
+            group,
+            topic,
+        ));
+    }
+    let Some(filter) = &args.filter else {
+        return Err(Failure::Usage(
+            "give the name of a deployed filter, or --where EXPRESSION".to_owned(),
+        ));
+    };
+    let (name, version) = name_and_version(filter)?;
+    let mut attachment = FilterAttachment::new(name, group, topic);
+    (attachment.version, attachment.parameters) = (version, parameters(&args.parameters)?);
+    if args.no_params && !attachment.parameters.is_empty() {
+        return Err(Failure::Usage(
+            "give either --param or --no-params".to_owned(),
+        ));
+    }
+    Ok(attachment)
+}
+
+async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
+    let mut attachment = wanted(args)?;
+    // A mistyped topic would leave the group without its filter.
+    cx.admin.topic_route(topic).await?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let all = cx.admin.deployed_filters().await?;
+    let before = all
+        .brokers
+        .iter()
+        .filter_map(|broker| Some(&broker.attached(group, topic)?.attachment));
+    if let Some(before) = before.max_by_key(|one| one.attached_timestamp) {
+        attachment.on_error.clone_from(&before.on_error);
+        // A switch of versions that forgot the parameters could drop every message.
+        if before.name == attachment.name && attachment.parameters.is_empty() && !args.no_params {
+            attachment.parameters.clone_from(&before.parameters);
+        }
+    }
+    if let Some(policy) = args.on_error {
+        policy.clone_into(&mut attachment.on_error);
+    }
+    let unknown = unknown_group(cx, &all, group).await;
+    let trial = match &args.condition {
+        Some(condition) => Some(Trial::run(cx, condition, topic).await),
+        None => None,
+    };
+    let mut remarks = Vec::from_iter(trial.iter().map(Trial::summary));
+    remarks.extend(trial.iter().flat_map(Trial::hints));
+    remarks.extend(unknown.clone());
+    let progress = all
+        .find(&attachment.name, attachment.version)
+        .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
+    let change = cx
+        .admin
+        .attach_filter(&attachment)
+        .await
+        .map_err(advise_upgrade)?;
+    drop(progress);
+    attachment.version = change.version;
+    let mut filter = attachment.filter();
+    let mut settings = error_policy(&attachment.on_error);
+    if attachment.expression().is_none() {
+        let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
+        filter = format!("through {filter}");
+        let stop = if dialect::is_plain() { '.' } else { ';' };
+        settings = format!(
+            "parameters: {}{stop} {settings}",
+            parameters.as_deref().unwrap_or("none")
+        );
+    }
+    let line = format!("group {group} consumes {topic} {filter}");
+    Ok(changed(
+        cx,
+        change,
+        &line,
+        "the group's filter is unchanged there: repeat this command",
+    )
+    .await
+    .line(settings)
+    .wrap_json(|mut json| {
+        json["unknownGroup"] = unknown.is_some().into();
+        if let Some(trial) = &trial {
+            json["trial"] = trial.json();
+        }
+        json
+    })
+    // A dry run shows its requests in place of these lines.
+    .with_warnings(remarks.iter().filter(|_| cx.dry_run).cloned())
+    .lines(remarks))
+}
+
+/// This tool has parsed the expression, so a broker that cannot is of an older release.
+fn advise_upgrade(mut error: Error) -> Error {
+    if let Error::Refused { remark, .. } = &mut error
+        && remark.starts_with("the expression is invalid")
+    {
+        remark.push_str(". This broker is too old for the expression: upgrade it first");
+    }
+    error
+}
+
+/// A sentence if no broker lists the group. That is right before the group's first start, but after a mistyped name the real group stays
+/// without its filter.
+async fn unknown_group(cx: &Context, all: &ClusterFilters, group: &str) -> Option<String> {
+    let mut known = BTreeSet::new();
+    for answer in cx
+        .all(&all.brokers, |broker| cx.admin.groups(&broker.addr))
+        .await
+    {
+        known.extend(answer.ok()?.subscription_group_table.into_keys());
+    }
+    if known.contains(group) {
+        return None;
+    }
+    let similar = most_similar(group, known.iter().map(String::as_str));
+    let question = similar.map(|name| format!(" Did you mean {name}?"));
+    Some(format!(
+        "No broker knows a group {group} yet. The filter applies when a group of this name starts.{}",
+        question.unwrap_or_default()
+    ))
+}
+
+async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let change = cx.admin.detach_filter(group, topic).await?;
+    let line = format!("the filter of group {group} for {topic} is detached");
+    Ok(changed(cx, change, &line, "repeat this command").await)
+}
+
+async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
+    let filter = &args.filter;
+    let (name, version) = name_and_version(filter)?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let change = cx.admin.delete_filter(name, version).await?;
+    Ok(changed(
+        cx,
+        change,
+        &format!("{filter} is deleted"),
+        "repeat this command",
+    )
+    .await)
+}
+
+async fn list_versions(cx: &Context) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let all = cx.admin.deployed_filters().await?;
+    Ok(versions_table(&versions(&all)).missing(missed(&all.missed)))
+}
+
+pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
+    let columns: &[Column<Version<'_>>] = &[
+        ("#Name", "name", |one| same(&*one.version.name)),
+        ("#Version", "version", |one| same(one.version.version)),
+        ("#Deployed", "deployed", |one| {
+            shown(
+                one.version.deployed_timestamp,
+                text::time(one.version.deployed_timestamp),
+            )
+        }),
+        ("#Bytes", "size", |one| same(one.version.size)),
+        ("#Hash", "hash", |one| {
+            shown(&*one.version.hash, format!("{:.12}", one.version.hash))
+        }),
+        ("#Brokers", "brokers", |one| {
+            shown(one.brokers.clone(), one.brokers.join(","))
+        }),
+        ("#Used By", "usedBy", |one| {
+            shown(one.users.clone(), one.users.join(","))
+        }),
+    ];
+    Report::default().columns(versions, columns)
+}
+
+fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
+    notes
+        .iter()
+        .map(|note| json!({ "time": note.timestamp, "text": note.text }))
+        .collect()
+}
+
+const ATTACHMENTS: &[Column<Attachment>] = &[
+    ("#Group", "group", |one| same(&*one.sums.attachment.group)),
+    ("#Topic", "topic", |one| same(&*one.sums.attachment.topic)),
+    ("#Filter", "", |one| same(one.sums.attachment.filter())),
+    ("", "name", |one| same(&*one.sums.attachment.name)),
+    ("", "version", |one| same(one.sums.attachment.version)),
+    ("#On Error", "onError", |one| {
+        same(&*one.sums.attachment.on_error)
+    }),
+    ("#Kept", "kept", |one| same(one.sums.kept)),
+    ("#Dropped", "dropped", |one| same(one.sums.dropped)),
+    ("#Failed", "failed", |one| {
+        same(one.sums.failed).colour_row_if(one.sums.failed > 0, Colour::Yellow)
+    }),
+    ("#Brokers", "brokers", |one| {
+        shown(one.brokers.clone(), one.brokers.join(","))
+    }),
+    ("#Parameters", "parameters", |one| {
+        shown(
+            json!(one.sums.attachment.parameters),
+            parameters_text(&one.sums.attachment),
+        )
+    }),
+    ("", "compiling", |one| same(one.sums.compiling)),
+    ("", "failures", |one| same(notes_json(&one.sums.failures))),
+    ("", "mismatches", |one| {
+        same(json_of(&one.sums.mismatches.kinds))
+    }),
+    ("", "log", |one| same(notes_json(&one.sums.log))),
+];
+
+/// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.
+pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
+    let compiling = rows.iter().filter(|row| row.sums.compiling).map(|row| {
+        let attachment = &row.sums.attachment;
+        format!(
+            "A filter server is still compiling {}. Until it is done, group {} waits for messages of {}.",
+            attachment.filter(), attachment.group, attachment.topic
+        )
+    });
+    let blocking = rows.iter().filter(|row| {
+        dialect::is_plain()
+            && row.sums.failed > 0
+            && OnError::parse(&row.sums.attachment.on_error) == OnError::Fail
+    });
+    let blocking = blocking.map(|row| {
+        format!(
+            "The filter for {} has failed on a message, and a queue waits at such a message. `mqadmin cluster health` says whether one still does.",
+            row.sums.attachment.topic
+        )
+    });
+    Report::default()
+        .columns(rows, ATTACHMENTS)
+        .lines(compiling)
+        .lines(blocking)
+        .lines(rows.iter().flat_map(Attachment::mismatch_lines))
+}
+
+async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let all = cx.admin.deployed_filters().await?;
+    let mut rows = attachments(&all);
+    if let Some(group) = args.group.as_deref() {
+        rows.retain(|one| one.sums.attachment.group == group);
+        // Brokers hide the attachments of others. A question about the group's own topic is refused if that is why there are none.
+        if rows.is_empty()
+            && let Some(broker) = all.brokers.first()
+        {
+            let topic = minimq_protocol::name::retry_topic(group);
+            cx.admin
+                .attached_filter(&broker.addr, group, &topic)
+                .await?;
+        }
+        for row in &mut rows {
+            row.add_notes(cx, &all).await?;
+        }
+    }
+    let mut report = attachments_table(&rows);
+    for Attachment { sums, brokers } in &rows {
+        if brokers.len() < all.brokers.len() {
+            let FilterAttachment { group, topic, .. } = &sums.attachment;
+            report = report.painted(
+                Colour::Yellow,
+                format!(
+                    "Not all brokers have this filter of {group} for {topic}: repeat `mqadmin filter attach`."
+                ),
+            );
+        }
+        for (what, notes) in [("Last failures", &sums.failures), ("Log", &sums.log)] {
+            let heading =
+                (!notes.is_empty()).then(|| format!("{what} for {}:", sums.attachment.topic));
+            let lines = notes
+                .iter()
+                .map(|note| format!("  {} {}", text::time(note.timestamp), note.text));
+            report = report.lines(heading.into_iter().chain(lines));
+        }
+    }
+    Ok(report.missing(missed(&all.missed)))
+}

@@ -1,0 +1,303 @@
+//! Creates a project with a filter. It contains a copy of the SDK or the header, so that it can be built anywhere.
+
+use std::path::Path;
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::failure::{Failure, cannot};
+use crate::options::values::{WrongValue, variant};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "filterNew",
+    about: "Create a small project with a filter",
+    example: "filterNew big-orders",
+    danger: None,
+    run: &Run::offline(async |cx, args: &FilterNewArgs| make(cx, args)),
+}];
+
+#[derive(Args)]
+struct FilterNewArgs {
+    /// Name of the project, or the path of its new folder
+    name: String,
+    /// rust (reads properties), json (Rust, reads a JSON body), go, c or assemblyscript
+    #[arg(long, default_value = "rust", value_parser = language)]
+    template: Language,
+}
+
+const MANIFEST: &str = r#"[package]
+name = "NAME"
+version = "0.1.0"
+edition = "2024"
+
+# The module that filter servers run is the cdylib.
+[lib]
+crate-type = ["cdylib"]
+
+[dependencies]
+minimq-filter-sdk = { path = "sdk", features = ["borrowed-texts", "panic-text"] }
+PARSER
+[profile.release]
+opt-level = "s"
+lto = true
+panic = "abort"
+strip = true
+
+[workspace]
+"#;
+
+const SDK_MANIFEST: &str = r#"[package]
+name = "minimq-filter-sdk"
+version = "VERSION"
+edition = "2024"
+license = "Apache-2.0"
+
+[features]
+borrowed-texts = []
+panic-text = []
+
+[dependencies]
+minimq-filter-sdk-macros = { path = "macros" }
+"#;
+
+const MACROS_MANIFEST: &str = r#"[package]
+name = "minimq-filter-sdk-macros"
+version = "VERSION"
+edition = "2024"
+license = "Apache-2.0"
+
+[lib]
+proc-macro = true
+"#;
+
+const PACKAGE: &str = r#"{
+  "private": true,
+  "devDependencies": {
+    "assemblyscript": "0.28.20"
+  }
+}
+"#;
+
+/// Messages on which the filter of every template can be tried.
+const SAMPLES: (&str, &str) = (
+    "orders.jsonl",
+    include_str!("../../../templates/orders.jsonl"),
+);
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Language {
+    Rust,
+    Json,
+    Go,
+    C,
+    Assemblyscript,
+}
+
+fn language(text: &str) -> Result<Language, WrongValue> {
+    let expected = "rust, json, go, c or assemblyscript";
+    variant(text).map_err(|_| WrongValue(format!("is {expected}, not {text:?}")))
+}
+
+/// A project.
+struct Template {
+    /// Path and content. The first one has the filter.
+    files: Vec<(&'static str, String)>,
+    /// The commands that make the module.
+    build: Vec<String>,
+    module: String,
+}
+
+impl Template {
+    fn of(language: Language, name: &str) -> Self {
+        let module = format!("{name}.wasm");
+        match language {
+            Language::Rust => {
+                Self::rust(name, include_str!("../../../templates/properties.rs"), "")
+            }
+            Language::Json => Self::rust(
+                name,
+                include_str!("../../../templates/json.rs"),
+                "serde_json = \"1\"\n",
+            ),
+            Language::Go => Self {
+                files: vec![
+                    (
+                        "filter.go",
+                        include_str!("../../../templates/go/filter.go").into(),
+                    ),
+                    (
+                        "filter_test.go",
+                        include_str!("../../../templates/go/filter_test.go").into(),
+                    ),
+                    (
+                        "minimq.go",
+                        include_str!("../../../templates/go/minimq.go").into(),
+                    ),
+                    (
+                        "minimq_wasip1.go",
+                        include_str!("../../../templates/go/minimq_wasip1.go").into(),
+                    ),
+                    // A bare name could be that of a standard package.
+                    ("go.mod", format!("module filters/{name}\n\ngo 1.24.0\n")),
+                ],
+                build: vec![
+                    "go test".into(),
+                    format!(
+                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o {module}"
+                    ),
+                ],
+                module,
+            },
+            Language::C => Self {
+                files: vec![
+                    (
+                        "filter.c",
+                        include_str!("../../../templates/filter.c").into(),
+                    ),
+                    (
+                        "minimq_filter.h",
+                        include_str!("../../../sdk/minimq_filter.h").into(),
+                    ),
+                ],
+                build: vec![format!(
+                    "clang --target=wasm32 -O2 -nostdlib -Wl,--no-entry -o {module} filter.c"
+                )],
+                module,
+            },
+            Language::Assemblyscript => Self {
+                files: vec![
+                    (
+                        "filter.ts",
+                        include_str!("../../../templates/filter.ts").into(),
+                    ),
+                    ("package.json", PACKAGE.into()),
+                    (".gitignore", "/node_modules\n".into()),
+                ],
+                build: vec![
+                    "npm install".into(),
+                    format!("npx asc filter.ts -O --runtime incremental -o {module}"),
+                ],
+                module,
+            },
+        }
+    }
+
+    fn rust(name: &str, filter: &str, parser: &str) -> Self {
+        let versioned = |manifest: &str| manifest.replace("VERSION", env!("CARGO_PKG_VERSION"));
+        let target = "wasm32-unknown-unknown";
+        let folder = std::env::var_os("CARGO_TARGET_DIR").map_or("", |_| " --target-dir target");
+        Self {
+            files: vec![
+                ("src/lib.rs", filter.into()),
+                (
+                    "Cargo.toml",
+                    MANIFEST.replace("PARSER", parser).replace("NAME", name),
+                ),
+                (".gitignore", "/target\n".into()),
+                ("sdk/Cargo.toml", versioned(SDK_MANIFEST)),
+                ("sdk/src/lib.rs", include_str!("../../../sdk/lib.rs").into()),
+                (
+                    "sdk/src/guest.rs",
+                    include_str!("../../../sdk/guest.rs").into(),
+                ),
+                (
+                    "sdk/src/native.rs",
+                    include_str!("../../../sdk/native.rs").into(),
+                ),
+                (
+                    "sdk/src/internal.rs",
+                    include_str!("../../../sdk/internal.rs").into(),
+                ),
+                ("sdk/macros/Cargo.toml", versioned(MACROS_MANIFEST)),
+                (
+                    "sdk/macros/src/lib.rs",
+                    include_str!("../../../sdk/macros.rs").into(),
+                ),
+            ],
+            build: vec![
+                "cargo test".into(),
+                format!("rustup target add {target}"),
+                format!("cargo build --release --target {target}{folder}"),
+            ],
+            module: format!("target/{target}/release/{}.wasm", name.replace('-', "_")),
+        }
+    }
+}
+
+/// How this program is called from another folder.
+fn own_command() -> String {
+    let called = std::env::args()
+        .next()
+        .filter(|called| called.contains('/'));
+    let path = called.and_then(|called| std::path::absolute(called).ok());
+    path.map_or("mqadmin".to_owned(), |path| {
+        text::quoted(&path.to_string_lossy())
+    })
+}
+
+/// Checks that the name is valid for a package and a crate.
+fn check_name(name: &str) -> Result<(), Failure> {
+    let letters = name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    if letters && name.len() <= 64 {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "\"{name}\" is not a valid project name: use up to 64 letters, digits, - and _, with a letter first"
+    )))
+}
+
+fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
+    let folder = Path::new(&args.name);
+    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    check_name(&name)?;
+    let shown = folder.display();
+    if folder.exists() {
+        return Err(Failure::Refused(format!(
+            "{shown} exists already: give another name, or remove it"
+        )));
+    }
+    let Template {
+        mut files,
+        build,
+        module,
+    } = Template::of(args.template, &name);
+    files.push((SAMPLES.0, SAMPLES.1.into()));
+    for (path, text) in files.iter().filter(|_| !cx.dry_run) {
+        let path = folder.join(path);
+        let parent = path.parent().unwrap_or(folder);
+        std::fs::create_dir_all(parent)
+            .and_then(|()| std::fs::write(&path, text))
+            .map_err(cannot("write", path.display()))?;
+    }
+    let files: Vec<&str> = files.iter().map(|(path, _)| *path).collect();
+    let (tool, source) = (own_command(), files[0]);
+    let cluster = cx
+        .common
+        .name_servers
+        .as_ref()
+        .map(|addrs| format!(" -n {}", text::quoted(addrs)))
+        .or_else(|| Some(format!(" --context {}", cx.common.context.as_ref()?)));
+    let mut commands = vec![format!("cd {}", text::quoted(&folder.to_string_lossy()))];
+    commands.extend(build);
+    commands.push(format!("{tool} filter test {module} -f {}", SAMPLES.0));
+    commands.push(format!(
+        "{tool} filter deploy {name} {module}{}",
+        cluster.unwrap_or_default()
+    ));
+    let first = match cx.dry_run {
+        true => format!("would make {shown}, with the filter in {source}. Next:"),
+        false => format!("{shown}: the filter is in {source}. Next:"),
+    };
+    let json = json!({ "folder": folder.to_string_lossy(), "files": files, "module": module });
+    Ok(Report::new(json)
+        .line(first)
+        .lines(commands.iter().map(|command| format!("  {command}")))
+        .line("Then `filter attach` gives it to a group."))
+}

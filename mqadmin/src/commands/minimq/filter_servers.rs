@@ -1,0 +1,214 @@
+//! Filter servers: lists the filters that they run, and uploads one to them.
+
+use clap::Args;
+use minimq_client::admin::ClusterFilters;
+use minimq_protocol::body::FilterStats;
+use minimq_protocol::crc::body_crc;
+use serde_json::json;
+
+use super::wasm::{LocalFilter, read_module};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::columns::{Column, same};
+use crate::output::report::{Colour, Report};
+use crate::queries::body_text::json_of;
+use crate::queries::overview::{filter_servers, size};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// What `filterPush` leaves as it is.
+const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
+                          To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
+
+/// The state of an attached filter that has had no message lately.
+const IDLE: &str = "idle";
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "filterList",
+        about: "List the filters that filter servers run, with their statistics",
+        example: "filterList",
+        danger: None,
+        run: &Run::of(list),
+    },
+    CommandSpec {
+        name: "filterPush",
+        about: "Upload a filter module to the filter servers of a topic",
+        example: "filterPush big-orders.wasm -t Orders -g billing",
+        danger: None,
+        run: &Run::of(push),
+    },
+];
+
+#[derive(Args)]
+struct FilterListArgs {
+    /// Only this filter server, host:port; without it all
+    #[arg(short, long)]
+    addr: Option<String>,
+}
+
+#[derive(Args)]
+struct FilterPushArgs {
+    /// The module: binary, text or base64
+    module: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The group it filters for
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// Class name of the subscription; without it one made from the content
+    #[arg(long)]
+    name: Option<String>,
+}
+
+async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
+    let path = &args.module;
+    let (topic, group) = (&args.topic, &args.group);
+    let module = read_module(path)?;
+    // Compile it locally first: a filter server would refuse the same modules.
+    let filter = LocalFilter::compile(path, &module, topic, group)?.summary();
+    let name = match args.name.as_deref() {
+        Some(name) => name.to_owned(),
+        None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
+    };
+    cx.expect_sets_of(topic).await?;
+    let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
+    let (mut done, mut missing, mut first) = (Vec::new(), Vec::new(), None);
+    for (addr, outcome) in outcomes {
+        match outcome {
+            Ok(()) => done.push(addr),
+            Err(error) => {
+                let failure = Failure::from(error);
+                missing.push(failure.describe_at(&addr));
+                first.get_or_insert(failure);
+            }
+        }
+    }
+    if let (true, Some(failure)) = (done.is_empty(), first) {
+        return Err(failure);
+    }
+    let lines = done
+        .iter()
+        .map(|addr| format!("filter {name} given to {addr} for {topic}@{group}"))
+        .collect::<Vec<_>>();
+    Ok(Report::new(json!({
+        "name": name, "hash": filter.hash, "size": filter.size, "topic": topic, "group": group,
+        "filterServers": done,
+    }))
+    .lines(lines)
+    .line(UNAFFECTED)
+    .missing(missing))
+}
+
+async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
+    let servers: Vec<String> = match args.addr.as_deref() {
+        Some(addr) => vec![addr.to_owned()],
+        None => filter_servers(cx).await?,
+    };
+    let (done, missing) = cx
+        .each(&servers, |addr| cx.admin.filter_stats(addr))
+        .await?;
+    let (mut rows, mut json) = (Vec::new(), Vec::new());
+    // Without the brokers' answer, the list still has all filters that run.
+    let deployed = cx.admin.deployed_filters().await.ok();
+    for (addr, mut stats) in done {
+        let mut value = json_of(&stats);
+        value["addr"] = addr.into();
+        json.push(value);
+        let broker = stats.broker_name.unwrap_or(stats.broker_addr);
+        if let Some(deployed) = &deployed {
+            add_idle(&mut stats.filters, deployed, &broker);
+        }
+        let row = |filter| Listed {
+            addr: addr.to_owned(),
+            broker: broker.clone(),
+            filter,
+        };
+        if stats.filters.is_empty() {
+            rows.push(row(None));
+        }
+        rows.extend(stats.filters.into_iter().map(Some).map(row));
+    }
+    let spare = &[
+        "#Hash", "#Class", "#Broker", "#P50(us)", "#Memory", "#P99(us)",
+    ];
+    Ok(Report::new(json.into())
+        .screen_columns(&rows, LIST_COLUMNS, spare)
+        .missing(missing))
+}
+
+/// A filter server reports only the attachments that it has run lately. Adds the others of its broker.
+fn add_idle(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
+    let brokers = deployed
+        .brokers
+        .iter()
+        .filter(|broker| broker.broker_name == broker_name);
+    for attached in brokers.flat_map(|broker| &broker.filters.attached) {
+        let attachment = &attached.attachment;
+        if !filters.iter().any(|filter| {
+            filter.topic == attachment.topic && filter.consumer_group == attachment.group
+        }) {
+            filters.push(FilterStats {
+                class_name: attachment
+                    .expression()
+                    .map_or_else(|| attachment.filter(), |_| attachment.name.clone()),
+                consumer_group: attachment.group.clone(),
+                hash: attachment.hash.clone(),
+                state: IDLE.to_owned(),
+                topic: attachment.topic.clone(),
+                ..FilterStats::default()
+            });
+        }
+    }
+}
+
+/// A row of `filterList`. A filter server without filters has one row too.
+struct Listed {
+    addr: String,
+    broker: String,
+    filter: Option<FilterStats>,
+}
+
+const LIST_COLUMNS: &[Column<Listed>] = &[
+    ("#Filter Server", "", |row| same(&*row.addr)),
+    ("#Broker", "", |row| same(&*row.broker)),
+    ("#Topic@Group", "", |row| match &row.filter {
+        Some(one) => same(format!("{}@{}", one.topic, one.consumer_group)),
+        None => same("(no filter)"),
+    }),
+    ("#Class", "", |row| {
+        same(row.filter.as_ref().map(|one| &*one.class_name))
+    }),
+    ("#Hash", "", |row| {
+        same(row.filter.as_ref().map(|one| format!("{:.12}", one.hash)))
+    }),
+    ("#State", "", |row| {
+        let state = row.filter.as_ref().map(|one| &*one.state);
+        same(state).colour_row_if(
+            state.is_some_and(|state| state != "active" && state != IDLE),
+            Colour::Yellow,
+        )
+    }),
+    ("#Received", "", |row| {
+        same(row.filter.as_ref().map(|one| one.received))
+    }),
+    ("#Matched", "", |row| {
+        same(row.filter.as_ref().map(|one| one.matched))
+    }),
+    ("#Failed", "", |row| {
+        same(row.filter.as_ref().map(|one| one.failed))
+    }),
+    ("#P50(us)", "", |row| {
+        same(row.filter.as_ref().map(|one| micros(one.p50_nanos)))
+    }),
+    ("#P99(us)", "", |row| {
+        same(row.filter.as_ref().map(|one| micros(one.p99_nanos)))
+    }),
+    ("#Memory", "", |row| {
+        same(row.filter.as_ref().map(|one| size(one.memory)))
+    }),
+];
+
+fn micros(nanos: i64) -> String {
+    format!("{:.1}", nanos as f64 / 1000.0)
+}

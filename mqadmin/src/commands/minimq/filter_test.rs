@@ -1,0 +1,422 @@
+//! Runs a filter in this process, alone or beside another one.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use minimq_protocol::message::MessageView;
+use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
+use ring::digest::{SHA256, digest};
+use serde_json::json;
+
+use super::filter_deploy::{Parameter, name_and_version, parameters};
+use super::message_files::{Described, Lines};
+use super::wasm::{LocalFilter, LogLine, Summary, read_module};
+use crate::commands::shared::formats::{message_json, message_line, value_of};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::period::StockPeriod;
+use crate::options::values::{refuse_without, within};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::body_text::{json_of, to_hex};
+use crate::queries::reading::Walk;
+use crate::queries::where_filter::{WhereFilter, WhereRun};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// How many failures and differences are listed.
+const TOLD: usize = 20;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "filterTest",
+    about: "Run a filter module or an expression locally, on a file or on a topic",
+    example: "filterTest big-orders.wasm -t Orders --max 1000",
+    danger: None,
+    run: &Run::of(test),
+}];
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short(None).conflicts_with("file")))]
+#[command(mut_arg("end", |arg| arg.short(None).conflicts_with("file")))]
+struct FilterTestArgs {
+    /// A file with the module (binary, text or base64), or a deployed NAME or NAME@VERSION
+    module: Option<String>,
+    /// In place of a module: an expression over the JSON body and the properties, as "$.total > 100"
+    #[arg(long = "where", conflicts_with = "module")]
+    condition: Option<WhereFilter>,
+    /// A parameter of the filter, as NAME=VALUE; may be repeated
+    #[arg(long = "param")]
+    parameters: Vec<Parameter>,
+    /// Another file or deployed filter: lists the messages on which the two differ
+    #[arg(long)]
+    against: Option<String>,
+    /// Over the messages of this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Over the messages of this file, a JSON object a line; -: standard input
+    #[arg(short, long)]
+    file: Option<String>,
+    /// Each line of the file is only a message's body
+    #[arg(long)]
+    bodies: bool,
+    /// The consumer group that the module sees
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Maximum number of messages
+    #[arg(long, default_value = "10000", value_parser = within::<u64>(1..=10_000_000))]
+    max: u64,
+    /// Prints the messages it keeps
+    #[arg(long)]
+    print: bool,
+}
+
+enum TestedFilter {
+    Module(Box<LocalFilter>),
+    Expression(Box<WhereRun>),
+}
+
+impl TestedFilter {
+    fn summary(&self) -> Summary {
+        match self {
+            Self::Module(module) => module.summary(),
+            Self::Expression(run) => Summary {
+                hash: to_hex(digest(&SHA256, run.expression.text().as_bytes()).as_ref()),
+                size: run.expression.text().len(),
+                ..Summary::default()
+            },
+        }
+    }
+
+    fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
+        match self {
+            Self::Module(module) => module.keeps(message),
+            Self::Expression(expression) => {
+                expression.keeps(message).map_err(|error| error.to_string())
+            }
+        }
+    }
+}
+
+/// A filter, and what it has decided.
+struct Tally {
+    /// The file, `NAME@VERSION`, or the expression.
+    name: String,
+    filter: TestedFilter,
+    kept: u64,
+    dropped: u64,
+    failed: u64,
+    failures: Vec<(String, String)>,
+    log: Vec<LogLine>,
+    times: Vec<Duration>,
+}
+
+const KEPT: &str = "kept";
+
+impl Tally {
+    /// `given` is a file if there is one, or if it cannot be the name of a deployed filter.
+    async fn load(cx: &Context, args: &FilterTestArgs, given: &str) -> Result<Self, Failure> {
+        let (name, module) = if Path::new(given).is_file() || given.contains(['.', '/']) {
+            (given.to_owned(), read_module(given)?)
+        } else {
+            let (name, version) = name_and_version(given)?;
+            let (found, module) = cx.admin.filter_module(name, version).await?;
+            (format!("{name}@{}", found.version), module)
+        };
+        let group = args.group.as_deref().unwrap_or(TOOLS_CONSUMER_GROUP);
+        let filter = LocalFilter::compile(
+            &name,
+            &module,
+            args.topic.as_deref().unwrap_or_default(),
+            group,
+        )?;
+        let module = filter.observed_with(parameters(&args.parameters)?);
+        Ok(Self::new(name, TestedFilter::Module(module.into())))
+    }
+
+    fn new(name: String, filter: TestedFilter) -> Self {
+        Self {
+            name,
+            filter,
+            kept: 0,
+            dropped: 0,
+            failed: 0,
+            failures: Vec::new(),
+            log: Vec::new(),
+            times: Vec::new(),
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.kept + self.dropped + self.failed
+    }
+
+    /// Passes a message to the filter. Returns `kept`, `dropped` or `failed`.
+    fn run(&mut self, name: impl Fn() -> String, record: &MessageView) -> &'static str {
+        let begin = Instant::now();
+        let verdict = self.filter.keeps(record);
+        self.times.push(begin.elapsed());
+        if let TestedFilter::Module(module) = &self.filter {
+            self.log.extend(module.take_log(&name));
+        }
+        let (count, word) = match verdict {
+            Ok(true) => (&mut self.kept, KEPT),
+            Ok(false) => (&mut self.dropped, "dropped"),
+            Err(error) => {
+                if self.failures.len() < TOLD {
+                    self.failures.push((name(), error));
+                }
+                (&mut self.failed, "failed")
+            }
+        };
+        *count += 1;
+        word
+    }
+
+    fn report(&mut self) -> (serde_json::Value, Vec<String>) {
+        let (p50, p99) = (self.micros(0.5), self.micros(0.99));
+        let (kept, dropped, failed) = (self.kept, self.dropped, self.failed);
+        let filter = self.filter.summary();
+        let failures = self
+            .failures
+            .iter()
+            .map(|(message, error)| json!({ "message": message, "error": error }));
+        let log = self
+            .log
+            .iter()
+            .map(|line| json!({ "message": line.message, "level": line.level, "text": line.text }));
+        let json = json!({
+            "module": self.name, "hash": filter.hash, "size": filter.size,
+            "messages": self.total(), "kept": kept, "dropped": dropped, "failed": failed,
+            "p50Micros": p50, "p99Micros": p99, "failures": Vec::from_iter(failures),
+            "log": Vec::from_iter(log), "omittedLogLines": filter.omitted_log_lines,
+            "unreadParameters": filter.unread_parameters,
+        });
+        let sum = format!(
+            "{}: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
+            text::count(self.total(), "message")
+        );
+        let failures = self.failures.iter().map(|(message, error)| {
+            format!(
+                "  {}",
+                text::one_line(&format!("{message}: {error}"), usize::MAX)
+            )
+        });
+        (json, [sum].into_iter().chain(failures).collect())
+    }
+
+    fn log_lines(&self) -> Vec<String> {
+        if self.log.is_empty() {
+            return Vec::new();
+        }
+        let mut lines = vec![format!("{} logged:", self.name)];
+        for line in &self.log {
+            let message = text::one_line(&line.message, usize::MAX);
+            lines.push(format!("  {message}: {} {}", line.level, line.text));
+        }
+        let omitted = self.filter.summary().omitted_log_lines;
+        if omitted > 0 {
+            lines.push(format!("  and {}", text::count(omitted, "more line")));
+        }
+        lines
+    }
+
+    /// A parameter that is never read is often misspelt, and the filter then silently uses its default.
+    fn parameter_warnings(&self) -> impl Iterator<Item = String> {
+        let unread = self.filter.summary().unread_parameters.into_iter();
+        unread.map(|parameter| format!("{} never read the parameter {parameter}", self.name))
+    }
+
+    fn micros(&mut self, share: f64) -> f64 {
+        self.times.sort_unstable();
+        let at = (self.times.len() as f64 * share) as usize;
+        let time = self.times.get(at.min(self.times.len().saturating_sub(1)));
+        time.map_or(0.0, |time| time.as_secs_f64() * 1e6)
+    }
+}
+
+/// The filter of `--against`, and where it differs.
+struct Comparison {
+    other: Tally,
+    differing: u64,
+    /// The first of them: the message, and the verdicts of both.
+    differences: Vec<(String, &'static str, &'static str)>,
+}
+
+impl Comparison {
+    fn run(&mut self, name: impl Fn() -> String, record: &MessageView, verdict: &'static str) {
+        let other = self.other.run(&name, record);
+        self.differing += u64::from(other != verdict);
+        if other != verdict && self.differences.len() < TOLD {
+            self.differences.push((name(), verdict, other));
+        }
+    }
+
+    fn report(mut self, first: &str) -> (serde_json::Value, Vec<String>) {
+        let (mut json, mut lines) = self.other.report();
+        let second = &self.other.name;
+        lines[0] = format!("against {second}, {}", lines[0]);
+        lines.extend(self.other.parameter_warnings());
+        lines.push(format!(
+            "They differ on {}.",
+            text::count(self.differing, "message")
+        ));
+        let mut differences = Vec::new();
+        for (message, verdict, against) in &self.differences {
+            differences.push(json!({ "message": message, "verdict": verdict, "against": against }));
+            lines.push(format!(
+                "  {}: {first} {verdict}, {second} {against}",
+                text::one_line(message, usize::MAX)
+            ));
+        }
+        (json["differing"], json["differences"]) = (self.differing.into(), differences.into());
+        (json, lines)
+    }
+}
+
+impl FilterTestArgs {
+    fn check(&self) -> Result<(), Failure> {
+        let lacks_module = self.module.is_none() && self.against.is_none();
+        refuse_without(
+            lacks_module && !self.parameters.is_empty(),
+            "--param",
+            "a module",
+        )?;
+        refuse_without(
+            lacks_module && self.group.is_some(),
+            "--consumerGroup",
+            "a module",
+        )?;
+        refuse_without(self.bodies && self.file.is_none(), "--bodies", "--file")
+    }
+
+    fn message_in(&self, line: &[u8]) -> Result<Described, String> {
+        if self.bodies {
+            // Of indented JSON, some lines would fail and others would count as bodies.
+            if matches!(line.trim_ascii(), b"{" | b"[") {
+                return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of bodies".to_owned());
+            }
+            return Ok(Described {
+                body: line.to_vec(),
+                ..Described::default()
+            });
+        }
+        Described::read(line)
+            .map_err(|why| format!("{why}. If each line is only a body, add --bodies"))
+    }
+}
+
+async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
+    args.check()?;
+    let most = args.max;
+    let (topic, file) = (args.topic.as_deref(), args.file.as_deref());
+    let mut tally = match (&args.condition, &args.module) {
+        (Some(condition), _) => Tally::new(
+            condition.text().to_owned(),
+            TestedFilter::Expression(condition.start().into()),
+        ),
+        (None, Some(module)) => Tally::load(cx, args, module).await?,
+        (None, None) => {
+            return Err(Failure::Usage(
+                "give a module, or --where EXPRESSION".to_owned(),
+            ));
+        }
+    };
+    let mut comparison = match args.against.as_deref() {
+        Some(other) => Some(Comparison {
+            other: Tally::load(cx, args, other).await?,
+            differing: 0,
+            differences: Vec::new(),
+        }),
+        None => None,
+    };
+    let mut keeps = |tally: &mut Tally, name: &dyn Fn() -> String, record: &MessageView| {
+        let verdict = tally.run(name, record);
+        if let Some(comparison) = &mut comparison {
+            comparison.run(name, record, verdict);
+        }
+        verdict == KEPT
+    };
+    let (mut json, mut lines) = (Vec::new(), Vec::new());
+    let prints = args.print;
+    match (topic, file) {
+        (_, Some(file)) => {
+            let mut source = Lines::open(file)?;
+            while tally.total() < most
+                && let Some((number, line)) = source.next()?
+            {
+                let wrong = |why: String| Failure::Usage(format!("{file} line {number}: {why}"));
+                let record = args
+                    .message_in(&line)
+                    .and_then(|described| described.record(topic.unwrap_or_default()))
+                    .map_err(wrong)?;
+                let kept = keeps(&mut tally, &|| format!("line {number}"), &record);
+                if kept && prints {
+                    let text = String::from_utf8_lossy(&line).into_owned();
+                    // Parsing a body would round its numbers, and lose one that is no JSON.
+                    json.push(match args.bodies {
+                        true => json!({ "body": text }),
+                        false => value_of(&line),
+                    });
+                    lines.push(text);
+                }
+            }
+        }
+        (Some(topic), None) => {
+            let route = cx.admin.topic_route(topic).await?;
+            for queue in route.readable.iter() {
+                let walk = Walk::within(cx, queue, args.period.checked()?).await?;
+                walk.run(cx, |message| {
+                    if tally.total() >= most {
+                        return Ok(false);
+                    }
+                    let kept = keeps(&mut tally, &|| message.id(), message.record());
+                    if kept && prints {
+                        json.push(message_json(&message));
+                        lines.push(message_line(&message, true));
+                    }
+                    Ok(true)
+                })
+                .await?;
+            }
+        }
+        (None, None) => {
+            return Err(Failure::Usage(
+                "give messages with -t TOPIC or -f FILE (one JSON object a line, as `mqadmin topic consume --each json` writes)".to_owned(),
+            ));
+        }
+    }
+    lines.extend(tally.log_lines());
+    if let Some(comparison) = &comparison {
+        lines.extend(comparison.other.log_lines());
+    }
+    let (mut all, sums) = tally.report();
+    all["keptMessages"] = json.into();
+    let mut report = Report::default().lines(lines).line(&sums[0]);
+    for failure in &sums[1..] {
+        report = report.painted(Colour::Red, failure);
+    }
+    for warning in tally.parameter_warnings() {
+        report = report.painted(Colour::Yellow, warning);
+    }
+    if let TestedFilter::Expression(run) = &tally.filter {
+        all["mismatches"] = json_of(&run.mismatches().kinds);
+        all["hints"] = run.hints().into();
+        for hint in run.hints() {
+            report = report.painted(Colour::Yellow, hint);
+        }
+    }
+    if let Some(comparison) = comparison {
+        let (json, lines) = comparison.report(&tally.name);
+        (all["against"], report) = (json, report.lines(lines));
+    }
+    report = report.with_json(all);
+    if tally.failed > 0 {
+        report = report.partly(format!(
+            "the filter failed on {}",
+            text::count(tally.failed, "message")
+        ));
+    }
+    Ok(report)
+}

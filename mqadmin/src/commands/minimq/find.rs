@@ -1,0 +1,104 @@
+//! `findMessages`: the newest messages of a selection.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::commands::shared::formats::{message_json, message_line};
+use crate::connection::context::Context;
+use crate::options::period::Period;
+use crate::options::values::within;
+use crate::output::report::{Form, Report};
+use crate::output::terminal;
+use crate::queries::search::{Search, Stop, readable};
+use crate::queries::selection::{Content, Selection};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "findMessages",
+    about: "Find the newest messages by time, tag, SQL expression or text in the body",
+    example: "findMessages Orders --begin -2h --text \"order 17\"",
+    danger: None,
+    run: &Run::of(async |cx, args: &FindMessagesArgs| find(cx, &args.topic, &args.scan).await),
+}];
+
+#[derive(Args)]
+struct FindMessagesArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    scan: ScanArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct ScanArgs {
+    #[command(flatten)]
+    pub(crate) period: Period,
+    #[command(flatten)]
+    pub(crate) content: Content,
+    /// Shows the newest N messages that match
+    #[arg(long, visible_alias = "last", default_value = "50", value_parser = within::<usize>(1..=10_000))]
+    pub(crate) max: usize,
+    /// Most messages searched; 0: no limit
+    #[arg(long, default_value = "1000000", value_parser = within::<i64>(0..=i64::MAX))]
+    limit: i64,
+    /// Goes on at the place where a search has stopped
+    #[arg(long)]
+    resume: Option<String>,
+}
+
+pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome {
+    let selection = Selection::new(&args.period, &args.content)?;
+    let max = args.max;
+    let limit = match args.limit {
+        0 => i64::MAX,
+        limit => limit,
+    };
+    cx.expect_sets_of(topic).await?;
+    let search = Search {
+        queues: &readable(cx, topic).await?,
+        selection: &selection,
+        max,
+        limit,
+        resume: args.resume.as_deref().unwrap_or_default(),
+    };
+    let bar = terminal::bar("{bar:40} {human_pos} of {human_len} messages searched, {eta} left");
+    let advance = |examined: i64, most: i64| {
+        bar.set_length(most as u64);
+        bar.set_position(examined as u64);
+        true
+    };
+    // A message itself would keep the whole answer of its pull in memory.
+    let shown = |message| match cx.form {
+        Form::Json => message_json(&message),
+        Form::Text => message_line(&message, true).into(),
+    };
+    let found = search.run(cx, shown, advance).await;
+    bar.finish_and_clear();
+    let found = found?;
+    let stop = found.stop.map(|stop| match stop {
+        Stop::Max => ("max", format!("at --max {max}")),
+        Stop::Limit => ("limit", format!("at --limit {limit}")),
+        Stop::Error => ("error", "where queues could not be read".to_owned()),
+    });
+    let lines = found.matches.iter().filter_map(|line| line.as_str());
+    let report = Report::default()
+        .lines(lines.map(str::to_owned))
+        .line(format!(
+            "{} found, {} searched, {} not searched",
+            found.matches.len(),
+            found.searched,
+            found.left
+        ))
+        .lines(stop.as_ref().map(|(_, why)| {
+            let resume = &found.resume;
+            format!("The search has stopped {why}. To go on, repeat it with --resume {resume}")
+        }));
+    let json = json!({
+        "messages": found.matches, "searched": found.searched, "left": found.left,
+        "stopped": stop.as_ref().map(|(name, _)| name), "resume": stop.as_ref().map(|_| &found.resume),
+    });
+    Ok(report
+        .with_json(json)
+        .with_warnings(selection.take_warning())
+        .missing(found.missing))
+}

@@ -1,0 +1,29 @@
+//! `--last`: the newest messages of a topic, whichever queues they are in.
+
+use minimq_client::Delivery;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::check_range;
+use crate::queries::search::{Found, Search, readable};
+use crate::queries::selection::Selection;
+
+/// The messages are sorted in memory.
+const MAX_LAST: usize = 10_000;
+
+pub(super) async fn newest(
+    cx: &Context,
+    topic: &str,
+    selection: &Selection,
+    count: usize,
+) -> Result<Found<Delivery>, Failure> {
+    let max = check_range(count, &(1..=MAX_LAST)).map_err(|wrong| wrong.of("--last"))?;
+    let search = Search {
+        queues: &readable(cx, topic).await?,
+        selection,
+        max,
+        limit: i64::MAX,
+        resume: "",
+    };
+    search.run(cx, |message| message, |_, _| true).await
+}

@@ -1,0 +1,178 @@
+//! Lists that the stock tool does not have: keys of a namespace, groups of brokers, accounts.
+
+use clap::Args;
+use minimq_protocol::body::PlainAccessConfig;
+use minimq_protocol::name::RETRY_PREFIX;
+use serde_json::json;
+
+use super::broker_internals::{MastersArgs, parts};
+use crate::commands::shared::lag_columns::lag_details;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::answers::is_foreign;
+use crate::queries::body_text::json_of;
+use crate::queries::lag::{self, GroupLag, Scope};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "kvList",
+        about: "List the keys and values of a namespace on the name servers",
+        example: "kvList -s ORDER_TOPIC_CONFIG",
+        danger: None,
+        run: &Run::of(keys),
+    },
+    CommandSpec {
+        name: "groupList",
+        about: "List the consumer groups; on a terminal with their members and lag",
+        example: "groupList -c DefaultCluster",
+        danger: None,
+        run: &Run::of(groups),
+    },
+    CommandSpec {
+        name: "aclList",
+        about: "List the accounts of brokers with their permissions, without secrets",
+        example: "aclList -b broker-a",
+        danger: None,
+        run: &Run::of(accounts),
+    },
+];
+
+#[derive(Args)]
+struct KvListArgs {
+    /// The namespace
+    #[arg(short = 's', long)]
+    namespace: String,
+}
+
+#[derive(Args)]
+struct GroupListArgs {
+    #[command(flatten)]
+    masters: MastersArgs,
+    /// On a terminal, prints what pipes get: the settings of all groups, also of system groups
+    #[arg(long)]
+    all: bool,
+}
+
+async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
+    let table = cx.admin.list_kv(&args.namespace).await?;
+    Ok(Report::new(json!(table)).text_columns(
+        &table,
+        &[
+            ("#Key", |(key, _)| same(key.as_str())),
+            ("#Value", |(_, value)| same(value.as_str())),
+        ],
+    ))
+}
+
+/// The groups of users, with their state and lag.
+async fn own_groups(cx: &Context, masters: &[String]) -> Outcome {
+    let (groups, missing) = lag::read(cx, masters, Scope::All).await?;
+    let mut columns: Vec<Column<GroupLag>> = vec![
+        ("#Group", "", |group| same(&*group.group)),
+        ("#State", "", |group| {
+            same(group.state()).colour_row_if(
+                group.is_paused || group.is_late(lag::LATE_AFTER),
+                Colour::Yellow,
+            )
+        }),
+        ("#Members", "", |group| same(group.members.len())),
+        ("#Lag", "", |group| same(group.total.messages)),
+    ];
+    columns.extend(lag_details(true));
+    columns.push(("#Topics", "", |group| {
+        let topics = group
+            .topics
+            .keys()
+            .filter(|topic| !topic.starts_with(RETRY_PREFIX));
+        same(text::one_line(
+            &Vec::from_iter(topics.map(String::as_str)).join(","),
+            30,
+        ))
+    }));
+    Ok(Report::default().missing(missing).screen_columns(
+        &groups,
+        &columns,
+        &["#Topics", "#Members"],
+    ))
+}
+
+async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
+    let brokers = args.masters.target.masters_or_all(cx).await?;
+    if cx.is_on_terminal() && !args.all {
+        return own_groups(cx, &brokers).await;
+    }
+    let (done, missing) = cx.each(&brokers, |addr| cx.admin.full_groups(addr)).await?;
+    let groups = parts(done, |found| found.subscription_group_table.into_values());
+    let report = Report::default().columns(
+        &groups,
+        &[
+            ("#Addr", "addr", |(addr, _)| same(*addr)),
+            ("", "config", |(_, one)| same(json_of(one))),
+            ("#Group", "", |(_, one)| same(&*one.group_name)),
+            ("#Enabled", "", |(_, one)| same(one.consume_enable)),
+            ("#Broadcast", "", |(_, one)| {
+                same(one.consume_broadcast_enable)
+            }),
+            ("#Retry Queues", "", |(_, one)| same(one.retry_queue_nums)),
+            ("#Retries", "", |(_, one)| same(one.retry_max_times)),
+            ("#Broker Id", "", |(_, one)| same(one.broker_id)),
+        ],
+    );
+    Ok(report.missing(missing))
+}
+
+async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
+    let asked = cx.each(&brokers, |addr| cx.admin.access_rules(addr)).await;
+    let (done, missing) = match asked {
+        Err(Failure::Client(error)) if is_foreign(&error) => {
+            return Err(Failure::Refused(format!(
+                "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
+                Failure::from(error).describe()
+            )));
+        }
+        other => other?,
+    };
+    let (mut rows, mut json) = (Vec::new(), Vec::new());
+    for (addr, rules) in done {
+        let white = rules.global_white_addrs.unwrap_or_default();
+        let accounts = rules.plain_access_configs.into_iter().flatten();
+        let own: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();
+        json.push(json!({ "addr": addr, "globalWhiteAddrs": white, "accounts": json_rows(&own, ACCOUNT_COLUMNS) }));
+        rows.extend(own);
+    }
+    let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+/// The address of a broker, and one of its accounts.
+const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
+    ("#Addr", "", |(addr, _)| same(addr.as_str())),
+    ("#Account", "accessKey", |(_, one)| {
+        same(one.access_key.clone())
+    }),
+    ("#Admin", "admin", |(_, one)| same(one.admin)),
+    ("#White Address", "whiteRemoteAddress", |(_, one)| {
+        same(one.white_remote_address.clone())
+    }),
+    ("#Topics", "defaultTopicPerm", |(_, one)| {
+        same(one.default_topic_perm.clone())
+    }),
+    ("#Groups", "defaultGroupPerm", |(_, one)| {
+        same(one.default_group_perm.clone())
+    }),
+    ("#Topic Perms", "topicPerms", |(_, one)| {
+        permissions(one.topic_perms.as_deref())
+    }),
+    ("#Group Perms", "groupPerms", |(_, one)| {
+        permissions(one.group_perms.as_deref())
+    }),
+];
+
+fn permissions(list: Option<&[String]>) -> Cell {
+    shown(list, list.unwrap_or_default().join(","))
+}

@@ -1,0 +1,117 @@
+//! Moves a group in one queue: past the message that blocks it, or to any offset.
+
+use clap::Args;
+use minimq_client::Delivery;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::one_queue::{Position, Step};
+use crate::options::values::integer;
+use crate::output::report::Report;
+use crate::queries::one_queue::named;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "skipMessage",
+        about: "Move a group past the one message that blocks a queue",
+        example: "skipMessage -g billing -t Orders -b broker-a -i 0 --offset 17 --dead-letter",
+        danger: Some("moves the group past a message that it has not consumed"),
+        run: &Run::of(skip),
+    },
+    CommandSpec {
+        name: "setQueueOffset",
+        about: "Set a group's offset in one queue",
+        example: "setQueueOffset -g billing -t Orders -b broker-a -i 0 --from 17 --to 20",
+        danger: Some("moves the group: messages are consumed again or skipped"),
+        run: &Run::of(set),
+    },
+];
+
+#[derive(Args)]
+struct GroupInQueue {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The broker's name or address
+    #[arg(short, long = "brokerName")]
+    broker: String,
+    /// The queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: i32,
+}
+
+#[derive(Args)]
+pub(crate) struct SkipMessageArgs {
+    #[command(flatten)]
+    queue: GroupInQueue,
+    /// The message's offset. Nothing changes if the group is elsewhere
+    #[arg(long, value_parser = integer::<i64>)]
+    offset: i64,
+    /// Keeps the message as a dead letter of the group
+    #[arg(long)]
+    dead_letter: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct SetQueueOffsetArgs {
+    #[command(flatten)]
+    queue: GroupInQueue,
+    /// The group's offset now. Nothing changes if the group is elsewhere
+    #[arg(long, value_parser = integer::<i64>)]
+    from: i64,
+    /// The next offset that it consumes
+    #[arg(long, value_parser = integer::<i64>)]
+    to: i64,
+}
+
+impl GroupInQueue {
+    async fn position(&self, cx: &Context) -> Result<Position<'_>, Failure> {
+        Position::of(cx, &self.group, &self.topic, &self.broker, self.queue_id).await
+    }
+}
+
+pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
+    let position = args.queue.position(cx).await?;
+    let step = position
+        .step_past(cx, args.offset, args.dead_letter)
+        .await?;
+    position.take(cx, &step).await?;
+    let what = if args.dead_letter {
+        "Moved to the dead letters"
+    } else {
+        "Skipped"
+    };
+    let message = named(step.skipped.as_ref(), step.from);
+    Ok(step_report(&position, &step).line(format!("{what}: {message}")))
+}
+
+pub(crate) async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
+    let position = args.queue.position(cx).await?;
+    let step = position.step_to(args.from, args.to)?;
+    position.take(cx, &step).await?;
+    Ok(step_report(&position, &step))
+}
+
+pub(crate) fn step_report(position: &Position<'_>, step: &Step) -> Report {
+    let Step { from, to, .. } = step;
+    let id = step.skipped.as_ref().map(Delivery::id);
+    let (group, queue) = (position.group, &position.queue);
+    let json = json!({
+        "group": group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
+        "from": from, "to": to, "online": position.is_running, "id": id,
+    });
+    let when = match position.is_running {
+        true if position.receives => "Its members follow at once.",
+        true => "Its member may take 10 s to follow.",
+        false => "No member is connected.",
+    };
+    Report::new(json).line(format!(
+        "Group {group} continues at offset {to} in queue {} of {} at {}. {when}",
+        queue.queue_id, queue.topic, queue.broker_name
+    ))
+}

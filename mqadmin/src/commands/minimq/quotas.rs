@@ -1,0 +1,110 @@
+//! Shows all quotas, and changes those of accounts. `updateTopic` and `updateSubGroup` change the others.
+
+use clap::Args;
+use minimq_protocol::body::attribute_changes;
+use minimq_protocol::internal::catalog::setting::Kind;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Report;
+use crate::queries::quotas::{Quota, quotas_at};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "quotaStatus",
+        about: "List the quotas of topics, groups and accounts, and who is being limited",
+        example: "quotaStatus",
+        danger: None,
+        run: &Run::of(status),
+    },
+    CommandSpec {
+        name: "updateAccountQuota",
+        about: "Limit how fast an account may send and consume at each broker",
+        example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
+        danger: None,
+        run: &Run::of(update_account),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+#[command(mut_arg("cluster", |arg| arg.help("All brokers of this cluster")))]
+struct QuotaStatusArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+pub(crate) struct UpdateAccountQuotaArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, or the access key in plain_acl.yml
+    #[arg(short = 'u', long)]
+    pub(crate) account: String,
+    /// +key=value or -key, several with , (send.rate, send.bytes, consume.rate)
+    #[arg(short, long)]
+    pub(crate) attributes: String,
+}
+
+const COLUMNS: &[Column<Quota>] = &[
+    ("#Broker Name", "broker", |one| {
+        shown(&*one.broker, one.place())
+    }),
+    ("", "addr", |one| same(&*one.addr)),
+    ("#Kind", "kind", |one| same(&*one.usage.kind)),
+    ("#Name", "name", |one| same(&*one.usage.name)),
+    ("#Quota", "quota", |one| same(&*one.usage.quota)),
+    ("#Limit/s", "limit", |one| same(one.usage.limit)),
+    ("#Used/s", "rate", |one| {
+        shown(one.usage.rate, format!("{:.1}", one.usage.rate))
+    }),
+    ("#Limiting", "limiting", |one| {
+        shown(
+            one.is_limiting(),
+            if one.is_limiting() { "yes" } else { "no" },
+        )
+    }),
+    ("#Limited", "limited", |one| same(one.usage.limited)),
+    ("#Dropped", "dropped", |one| same(one.usage.dropped)),
+];
+
+async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
+    let (quotas, missing) = if args.target.broker.is_some() {
+        // An address needs no name server.
+        let known = cx.places(None).await.unwrap_or_default();
+        quotas_at(cx, &args.target.members(cx).await?, &known).await?
+    } else {
+        let cluster = args.target.cluster.as_deref();
+        // Reports the sets without a master, whose quotas are missing from the list.
+        cx.masters(cluster).await?;
+        let known = cx.places(cluster).await?;
+        let addrs: Vec<String> = known.iter().map(|place| place.addr.clone()).collect();
+        quotas_at(cx, &addrs, &known).await?
+    };
+    Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
+}
+
+pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
+    let account = &args.account;
+    let changes = &args.attributes;
+    attribute_changes(changes).map_err(Failure::Usage)?;
+    let send = async |addr: &str| cx.admin.update_account_quota(addr, account, changes).await;
+    let subject = Subject::Kinds(&[Kind::AccountQuota]);
+    let Applied {
+        brokers: done,
+        missing,
+    } = change_setting(cx, &args.target, Needs::Master, subject, send).await?;
+    Ok(Report::new(json!({ "account": account, "brokers": done }))
+        .lines(
+            done.iter()
+                .map(|addr| format!("changed the quotas of {account} at {addr}")),
+        )
+        .missing(missing))
+}

@@ -1,0 +1,453 @@
+//! Purges topics, and shows and tends the archives of brokers.
+
+use clap::Args;
+use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::options::times;
+use crate::options::times::Moment;
+use crate::options::values::WrongValue;
+use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::disk::space_after_purge;
+use crate::queries::overview::size;
+use crate::queries::ranking::Total;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "purgeTopic",
+        about: "Remove a topic's messages, and keep its groups and offsets",
+        example: "purgeTopic -t Orders --before -7d",
+        danger: Some("removes the messages for all groups, also from the archive"),
+        run: &Run::of(purge),
+    },
+    CommandSpec {
+        name: "archiveStatus",
+        about: "Show how far back topics reach, and whether the archive works",
+        example: "archiveStatus -t Orders",
+        danger: None,
+        run: &Run::of(status),
+    },
+    CommandSpec {
+        name: "archiveVerify",
+        about: "Read the archive, and list the segments that are missing or damaged",
+        example: "archiveVerify -b broker-a",
+        danger: None,
+        run: &Run::of(verify),
+    },
+    CommandSpec {
+        name: "archiveAdopt",
+        about: "Make a restored broker the owner of its archive",
+        example: "archiveAdopt -b broker-a",
+        danger: Some(
+            "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
+        ),
+        run: &Run::of(adopt),
+    },
+    CommandSpec {
+        name: "archiveRecover",
+        about: "Bring back a topic's expired messages that the archive still has",
+        example: "archiveRecover -t Orders --keep 400d",
+        danger: None,
+        run: &Run::of(recover),
+    },
+    CommandSpec {
+        name: "archiveOrphans",
+        about: "List the objects in the archive that a broker does not use",
+        example: "archiveOrphans -b broker-a",
+        danger: None,
+        run: &Run::of(list_orphans),
+    },
+    CommandSpec {
+        name: "archiveClean",
+        about: "Delete the objects that `archive orphans` lists",
+        example: "archiveClean -b broker-a",
+        danger: Some("deletes the objects in the archive that this broker does not use"),
+        run: &Run::of(remove_orphans),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+pub(crate) struct PurgeTopicArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only the messages that were stored before this time
+    #[arg(long)]
+    before: Option<Moment>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+pub(crate) struct ArchivesArgs {
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct MasterArgs {
+    /// The master, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct ArchiveRecoverArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// First raise reserve.time to this: 36h, 30d or 52w
+    #[arg(long, value_parser = hours)]
+    keep: Option<i64>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// The brokers that the options select. With `-t`, only those that have the topic.
+async fn brokers(
+    cx: &Context,
+    target: &Target,
+    topic: Option<&str>,
+) -> Result<Vec<String>, Failure> {
+    let (Some(topic), None) = (topic, target.broker.as_deref()) else {
+        let brokers = target.masters_or_all(cx).await?;
+        if brokers.is_empty() {
+            return Err(Failure::Unreached("no master is registered".to_owned()));
+        }
+        return Ok(brokers);
+    };
+    let mut masters = cx.masters(target.cluster.as_deref()).await?;
+    let route = cx.admin.topic_route(topic).await?;
+    masters.retain(|master| route.each_broker().any(|(name, _)| name == master.broker));
+    if masters.is_empty() {
+        let why = format!(
+            "none of these masters has topic {topic}: `mqadmin topic describe {topic}` shows its brokers"
+        );
+        return Err(if cx.reach.unreached_count() > 0 {
+            Failure::Unreached(why)
+        } else {
+            Failure::NotFound(why)
+        });
+    }
+    Ok(masters.into_iter().map(|master| master.addr).collect())
+}
+
+pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
+    let topic = &args.topic;
+    let before = args.before.as_ref().map(|time| time.ms);
+    if before.is_some_and(|before| before < 0) {
+        return Err(Failure::Usage(
+            "--before is earlier than 1970: give a time such as -1h or -1d".to_owned(),
+        ));
+    }
+    let now = text::now_ms();
+    let until = before.unwrap_or(now).min(now);
+    cx.reach.repeat_as(&format!(
+        "topic purge {topic} --before {until}{}",
+        args.target.as_option()
+    ));
+    let brokers = brokers(cx, &args.target, Some(topic)).await?;
+    let totals = cx.all(&brokers, |addr| Total::at(cx, addr, topic)).await;
+    let newest = totals
+        .iter()
+        .flatten()
+        .map(|total| total.last_ms)
+        .filter(|ms| *ms > 0)
+        .max();
+    let newest = newest.unwrap_or(until).min(until);
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
+        .await?;
+    let counts = done
+        .iter()
+        .map(|(addr, count)| json!({ "addr": addr, "messages": count }));
+    let lines = done.iter().map(|(addr, count)| {
+        format!(
+            "{addr}: purged {} of topic {topic}",
+            text::count(count, "message")
+        )
+    });
+    let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
+    let spaces = cx
+        .all(&purged, |(addr, _)| space_after_purge(cx, addr, newest))
+        .await;
+    let space = spaces
+        .into_iter()
+        .flatten()
+        .max_by_key(|space| space.expires_ms);
+    let json = json!({
+        "topic": topic, "before": before, "brokers": Vec::from_iter(counts),
+        "spaceBackAfter": space.as_ref().map(|space| space.expires_ms),
+    });
+    let space = space
+        .filter(|_| cx.is_on_terminal())
+        .map(|space| space.sentence());
+    Ok(Report::new(json).lines(lines).lines(space).missing(missing))
+}
+
+fn time(ms: Option<i64>) -> Cell {
+    shown(ms, ms.map_or("-".to_owned(), text::time_or_na))
+}
+
+const COLUMNS: &[Column<TopicRetention>] = &[
+    ("#Topic", "topic", |one| same(one.topic.as_str())),
+    ("#Keeps", "hours", |one| {
+        shown(one.hours, text::hours(one.hours))
+    }),
+    ("", "archived", |one| same(one.is_archived)),
+    ("#On Disk Since", "localFirst", |one| {
+        time(one.local_first_ms)
+    }),
+    ("#In Archive Since", "archiveFirst", |one| {
+        time(one.archive_first_ms)
+    }),
+    ("", "archiveLast", |one| time(one.archive_last_ms)),
+    ("#Segments", "segments", |one| same(one.segments)),
+    ("", "expiredSegments", |one| same(one.expired_segments)),
+    ("#Archived", "messages", |one| same(one.messages)),
+    ("#Size", "bytes", |one| shown(one.bytes, size(one.bytes))),
+    ("#Waiting", "waitingMessages", |one| {
+        same(one.waiting_messages)
+    }),
+    ("", "waitingSince", |one| time(one.waiting_since_ms)),
+    ("#Lost", "lostMessages", |one| {
+        same(one.lost_messages).colour_row_if(one.lost_messages > 0, Colour::Red)
+    }),
+];
+
+pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
+    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
+    let (told, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.archive_status(addr, args.topic.as_deref())
+        })
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, status) in &told {
+        report = add_status(report, addr, status);
+        json.push(json!({
+            "addr": addr,
+            "location": status.location,
+            "readOnly": status.is_read_only,
+            "trouble": status.trouble,
+            "heldBytes": status.held_bytes,
+            "localHours": status.local_hours,
+            "topics": json_rows(&status.topics, COLUMNS),
+        }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
+    let archive = match &status.location {
+        Some(location) if status.is_read_only => format!("archive in {location} (read-only)"),
+        Some(location) => format!("archive in {location}"),
+        None => "no archive (archiveLocation)".to_owned(),
+    };
+    let heading = format!(
+        "{addr}: {} on disk, {archive}",
+        text::hours(status.local_hours)
+    );
+    let mut report = report.painted(Colour::Bold, heading);
+    if let Some(trouble) = &status.trouble {
+        report = report.painted(Colour::Red, format!("TROUBLE: {trouble}"));
+    }
+    if status.held_bytes > 0 {
+        let held = format!(
+            "{} of old log files wait for the archive.",
+            size(status.held_bytes)
+        );
+        report = report.painted(Colour::Yellow, held);
+    }
+    if status.topics.is_empty() {
+        return report.line("No topic has a reserve.time.");
+    }
+    let expired = status
+        .topics
+        .iter()
+        .filter(|topic| topic.expired_segments > 0);
+    report
+        .columns(&status.topics, COLUMNS)
+        .lines(expired.map(|topic| {
+            format!(
+                "`mqadmin archive recover -t {}` can still bring back {}.",
+                text::quoted(&topic.topic),
+                text::count(topic.expired_segments, "expired segment")
+            )
+        }))
+}
+
+async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
+    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
+    let (told, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.verify_archive(addr, args.topic.as_deref())
+        })
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, check) in &told {
+        report = report.line(format!(
+            "{addr}: checked {} with {} ({}), {}",
+            text::count(check.segments, "segment"),
+            text::count(check.messages, "message"),
+            size(check.bytes),
+            text::count(check.faults.len(), "fault"),
+        ));
+        let mut faults = Vec::new();
+        for fault in &check.faults {
+            report = report.painted(Colour::Red, format!("  {}: {}", fault.object, fault.reason));
+            faults.push(json!({ "object": fault.object, "reason": fault.reason }));
+        }
+        if !faults.is_empty() {
+            report = report.partly(format!(
+                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archive adopt`",
+                text::count(faults.len(), "fault")
+            ));
+        }
+        json.push(json!({
+            "addr": addr,
+            "sound": faults.is_empty(),
+            "segments": check.segments,
+            "messages": check.messages,
+            "bytes": check.bytes,
+            "faults": faults,
+        }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
+    let adopted = cx.admin.adopt_archive(&addr).await?;
+    let json = json!({
+        "addr": addr,
+        "added": adopted.added,
+        "dropped": adopted.dropped,
+        "abandoned": adopted.abandoned,
+        "lostMessages": adopted.lost_messages,
+        "skippedTopics": adopted.skipped_topics,
+    });
+    let skipped = adopted.skipped_topics.iter().map(|topic| {
+        format!("the segments of topic {topic} are left as orphans: to read them, create it with its reserve.time and repeat this command")
+    });
+    let line = format!(
+        "{addr} owns its archive: {} added, {} no longer there",
+        text::count(adopted.added, "segment"),
+        adopted.dropped
+    );
+    let lost = (adopted.lost_messages > 0).then(|| {
+        format!(
+            "gave up {}: if the objects turn up, put them back and repeat this command",
+            text::count(adopted.lost_messages, "message")
+        )
+    });
+    let abandoned = (adopted.abandoned > 0).then(|| {
+        format!("left out {} of the former owner: to get them, stop the broker before producers send, and run `mqbroker --restore-archive`", text::count(adopted.abandoned, "later segment"))
+    });
+    Ok(Report::new(json)
+        .line(line)
+        .with_warnings(skipped.chain(lost).chain(abandoned)))
+}
+
+fn hours(time: &str) -> Result<i64, WrongValue> {
+    let hours = times::whole_hours(time).and_then(|hours| i64::try_from(hours).ok());
+    hours.ok_or_else(|| {
+        WrongValue(format!(
+            "is {time}, it must be whole hours with a unit: use 36h, 30d or 52w"
+        ))
+    })
+}
+
+async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
+    let topic = &args.topic;
+    let brokers = brokers(cx, &args.target, Some(topic)).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.recover_expired(addr, topic, args.keep)
+        })
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, recovery) in &done {
+        report = report.line(format!(
+            "{addr}: brought back {} of topic {topic}, which keeps them for {}",
+            text::count(recovery.messages, "message"),
+            text::hours(recovery.hours)
+        ));
+        if let Some(needed) = recovery.hours_for_all {
+            let rest = format!(
+                "{addr} has older messages, which would expire again: add `--keep {needed}h` or more"
+            );
+            report = if recovery.messages == 0 {
+                report.partly(rest)
+            } else {
+                report.with_warnings([rest])
+            };
+        }
+        json.push(json!({ "addr": addr, "messages": recovery.messages, "hours": recovery.hours, "hoursForAll": recovery.hours_for_all }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+async fn list_orphans(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
+    Ok(orphans_report(
+        &addr,
+        "found",
+        &cx.admin.archive_orphans(&addr).await?,
+    ))
+}
+
+async fn remove_orphans(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
+    Ok(orphans_report(
+        &addr,
+        "deleted",
+        &cx.admin.remove_archive_orphans(&addr).await?,
+    ))
+}
+
+fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
+    let objects = orphans
+        .objects
+        .iter()
+        .map(|object| json!({ "name": object.name, "bytes": object.bytes }));
+    let kept = orphans
+        .kept
+        .iter()
+        .map(|kept| json!({ "object": kept.object, "reason": kept.reason }));
+    let json = json!({ "addr": addr, "count": orphans.count, "bytes": orphans.bytes, "objects": Vec::from_iter(objects), "kept": Vec::from_iter(kept) });
+    let lines = orphans
+        .objects
+        .iter()
+        .map(|object| format!("  {} ({})", object.name, size(object.bytes)));
+    let unlisted = orphans.count.saturating_sub(orphans.objects.len() as i64);
+    Report::new(json)
+        .line(format!(
+            "{addr}: {done} {} ({})",
+            text::count(orphans.count, "orphan"),
+            size(orphans.bytes)
+        ))
+        .lines(lines)
+        .lines((unlisted > 0).then(|| format!("  and {unlisted} more")))
+        .lines(
+            orphans
+                .kept
+                .iter()
+                .map(|kept| format!("  {} stays: {}", kept.object, kept.reason)),
+        )
+}

@@ -1,0 +1,472 @@
+//! `send`: sends messages from arguments, files or a pipe.
+
+use std::cell::RefCell;
+use std::hash::{BuildHasher, RandomState};
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::ProgressBar;
+use minimq_client::{Error, SendReceipt, SendStatus};
+use minimq_common::shutdown::Shutdown;
+use minimq_protocol::body::TopicExtras;
+use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
+use serde_json::json;
+
+use super::send_input::{CHUNK, Delay, Envelope, Framing, Input, Messages, Source};
+use super::send_pipeline::Import;
+use crate::commands::rocketmq::send_message::chosen_queue;
+use crate::connection::context::Context;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::operations::sending::PRODUCER_GROUP;
+use crate::options::values::{FreeText, integer, refuse_without, variant, within};
+use crate::output::report::{Report, warn};
+use crate::output::{terminal, text};
+use crate::queries::brokers::config;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// Most ids in the report.
+const MAX_IDS: usize = 1000;
+/// The number of delay levels that a broker has by default.
+const USUAL_LEVELS: i32 = 18;
+const DEFAULT_SIZE: usize = 1024;
+/// The default of a broker's `maxMessageSize`.
+const MAX_SIZE: usize = 4 << 20;
+const INTERRUPTED: &str = "a signal came before the end of the input";
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "send",
+    about: "Send messages from arguments, files or standard input",
+    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial --count 100000",
+    danger: None,
+    run: &Run::of(send),
+}];
+
+#[derive(Args)]
+struct SendArgs {
+    /// The topic
+    topic: String,
+    /// One message with this body
+    #[arg(short = 'p', long)]
+    body: Option<FreeText>,
+    /// Reads this file (-: standard input). Without it, each argument after the topic is a message; without arguments, reads standard
+    /// input
+    #[arg(short, long)]
+    file: Option<String>,
+    /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default: line]
+    #[arg(long, value_parser = variant::<Framing>)]
+    each: Option<Framing>,
+    #[command(flatten)]
+    envelope: Envelope,
+    /// The broker's name, in file order
+    #[arg(short, long)]
+    broker: Option<String>,
+    /// The queue, with -b
+    #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or makes one
+    #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
+    count: Option<usize>,
+    /// With --count: the bytes of the body that it makes [default: 1024]
+    #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_SIZE))]
+    size: Option<usize>,
+    #[arg(hide = true, value_name = "BODY")]
+    words: Vec<FreeText>,
+}
+
+fn source(args: &SendArgs) -> Result<Source, Failure> {
+    refuse_without(
+        args.size.is_some() && args.count.is_none(),
+        "--size",
+        "--count",
+    )?;
+    let mut words = Vec::from_iter(
+        args.body
+            .iter()
+            .chain(&args.words)
+            .map(|word| word.to_string()),
+    );
+    if words.is_empty() && args.count.is_some() {
+        words.push(random_text(args.size.unwrap_or(DEFAULT_SIZE)));
+    }
+    if words.is_empty() {
+        return Ok(Source::File {
+            path: args.file.as_deref().unwrap_or("-").to_owned(),
+            framing: args.each,
+        });
+    }
+    if args.file.is_some() {
+        return Err(Failure::Usage(
+            "give messages as words or with --file, not both".to_owned(),
+        ));
+    }
+    if args.each.is_some() {
+        return Err(Failure::Usage("--each has no effect on messages that are given as words: to read a file, put --file before its name".to_owned()));
+    }
+    Ok(Source::Words {
+        count: args.count.unwrap_or(words.len()),
+        bodies: words,
+    })
+}
+
+/// Producers compress large bodies, so a repeated letter would flatter the benchmark.
+fn random_text(len: usize) -> String {
+    let random = RandomState::new();
+    String::from_iter((0..len).map(|at| char::from(b'!' + (random.hash_one(at) % 94) as u8)))
+}
+
+/// Shows nothing for a few words, or while the user types the messages.
+fn progress_bar(source: &Source) -> ProgressBar {
+    let is_wanted = match source {
+        Source::Words { bodies, count } => *count > bodies.len(),
+        Source::File { path, .. } => path != "-" || !std::io::stdin().is_terminal(),
+    };
+    if !is_wanted || !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let Some(count) = source.count() else {
+        return terminal::bar("{human_pos} messages sent");
+    };
+    let bar = terminal::bar("{bar:40} {human_pos} of {human_len} messages sent, {eta} left");
+    bar.set_length(count as u64);
+    bar
+}
+
+fn check_wait(envelope: &Envelope) -> Result<(), Failure> {
+    match (envelope.delay, envelope.after, &envelope.at) {
+        (None, None, Some(at)) if at.ms <= text::now_ms() => Err(Failure::Usage(format!(
+            "--at {} is in the past: give a later time, with its day",
+            at.text
+        ))),
+        (_, None, None) | (None, _, None) | (None, None, _) => Ok(()),
+        _ => Err(Failure::Usage(
+            "give only one of --delay, --after and --at".to_owned(),
+        )),
+    }
+}
+
+fn properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failure> {
+    let mut properties = Vec::new();
+    for pair in envelope
+        .properties
+        .iter()
+        .flat_map(|list| list.split_terminator(','))
+    {
+        let Some((name, value)) = pair.split_once('=').filter(|(name, _)| !name.is_empty()) else {
+            return Err(Failure::Usage(format!(
+                "--property holds \"{pair}\", it must be name=value"
+            )));
+        };
+        if properties.iter().any(|(known, _)| *known == name) {
+            return Err(Failure::Usage(format!(
+                "the property {name} is given twice"
+            )));
+        }
+        properties.push((name.to_owned(), value.to_owned()));
+    }
+    if let Some(id) = envelope.dedup_id.as_deref() {
+        if properties.iter().any(|(name, _)| *name == DEDUP_ID) {
+            return Err(Failure::Usage(format!(
+                "give only one of --dedup-id and --property {DEDUP_ID}"
+            )));
+        }
+        properties.push((DEDUP_ID.to_owned(), id.to_owned()));
+    }
+    Ok(properties)
+}
+
+/// A broker takes its highest level in place of one that it does not have, and says nothing. Only unusual levels are checked, because an
+/// account that sends may lack the right to read settings.
+async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
+    if level <= USUAL_LEVELS {
+        return Ok(());
+    }
+    let places = cx.places(None).await?;
+    let configs = cx.all(&places, |place| config(cx, &place.addr)).await;
+    let levels = configs
+        .iter()
+        .flatten()
+        .filter_map(|config| Some(config.get("messageDelayLevel")?.split_whitespace().count()));
+    match levels.max() {
+        Some(highest) if level as usize > highest => Err(Failure::Usage(format!(
+            "--delay is {level}, but the highest level is {highest}: for a length of time, use --after {level}s"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a topic is known to lack a setting at one of its brokers. An account that sends may lack the right to read settings.
+async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) -> bool) -> bool {
+    let brokers = match cx.admin.brokers_of(topic).await {
+        Ok(brokers) => brokers,
+        Err(error) => return matches!(error, Error::TopicNotFound { .. }),
+    };
+    let tables = cx
+        .all(&brokers, |(_, addr)| cx.admin.full_topics(addr))
+        .await;
+    tables
+        .iter()
+        .flatten()
+        .filter_map(|table| table.topic_config_table.get(topic))
+        .any(|known| !has_setting(&known.extras))
+}
+
+/// A topic without a window would take the id, and store every repeat.
+async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
+    let has_window = |extras: &TopicExtras| {
+        extras
+            .attributes
+            .as_ref()
+            .is_some_and(|all| all.contains_key(WINDOW_ATTRIBUTE))
+    };
+    if topic_lacks(cx, topic, has_window).await {
+        return Err(Failure::Usage(format!(
+            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
+        )));
+    }
+    Ok(())
+}
+
+fn check_priority(args: &SendArgs) -> Result<(), Failure> {
+    let envelope = &args.envelope;
+    for (other, is_given) in [
+        ("--delay", envelope.delay.is_some()),
+        ("--after", envelope.after.is_some()),
+        ("--at", envelope.at.is_some()),
+        ("--qid", args.queue_id.is_some()),
+    ] {
+        if is_given && envelope.priority.is_some() {
+            return Err(Failure::Usage(format!(
+                "give only one of --priority and {other}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> {
+    if !topic_lacks(cx, topic, |extras| {
+        extras.message_type() == Some("PRIORITY")
+    })
+    .await
+    {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "--priority has no effect on the order of delivery in {topic}: run `mqadmin topic alter {topic} --set message.type=PRIORITY`, or `topic create` if the topic is new"
+    )))
+}
+
+async fn send(cx: &Context, args: &SendArgs) -> Outcome {
+    let (topic, envelope) = (&args.topic, &args.envelope);
+    let input = Input {
+        topic: topic.clone(),
+        source: source(args)?,
+        properties: properties(envelope)?,
+        envelope: envelope.clone(),
+    };
+    check_wait(envelope)?;
+    check_priority(args)?;
+    if let Some(Delay::Level(level)) = envelope.delay {
+        check_level(cx, level).await?;
+    }
+    if envelope.dedup_id.is_some() {
+        check_window(cx, topic).await?;
+    }
+    if envelope.priority.is_some() {
+        check_priority_topic(cx, topic).await?;
+    }
+    let only = chosen_queue(topic, args.broker.as_deref(), args.queue_id)?;
+    if cx.dry_run {
+        return count(input.read(), topic).await;
+    }
+    let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
+    let is_new = matches!(
+        cx.admin.topic_route(topic).await,
+        Err(Error::TopicNotFound { .. })
+    );
+    let (bar, speed) = (progress_bar(&input.source), RefCell::default());
+    let begin = Instant::now();
+    let import = Import {
+        cx,
+        producer: &producer,
+        only,
+        queues: None,
+        stopped: Default::default(),
+        speed: &speed,
+    };
+    let summary = send_all(input, import, &bar).await;
+    let elapsed = begin.elapsed();
+    bar.finish_and_clear();
+    producer.shutdown().await;
+    let summary = summary?;
+    let has_created = is_new && summary.sent > 0;
+    let mut report = summary.report(topic, elapsed)?;
+    if args.count.is_some() {
+        report = speed.into_inner().add_to(report, elapsed);
+    }
+    if let Some(Delay::Level(level @ 1..)) = envelope.delay
+        && dialect::is_plain()
+    {
+        report = report.line(format!(
+            "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as in --delay {level}s."
+        ));
+    }
+    if has_created {
+        let notice = format!(
+            "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` removes it"
+        );
+        // Some scripts take any text on standard error for a failure.
+        let notice = std::io::stderr().is_terminal().then_some(notice);
+        report = report
+            .with_field("created", true.into())
+            .with_warnings(notice);
+    }
+    Ok(report)
+}
+
+async fn count(mut messages: Messages, topic: &str) -> Outcome {
+    let (mut count, mut bytes) = (0u64, 0);
+    while let Some(read) = messages.recv().await {
+        let (message, _) = read?;
+        count += 1;
+        bytes += message.body().len();
+    }
+    let line = format!(
+        "would send {} of {} to {topic}",
+        text::count(count, "message"),
+        text::count(bytes, "byte")
+    );
+    Ok(Report::new(json!({ "dryRun": true, "messages": count, "bytes": bytes })).line(line))
+}
+
+/// Sends whatever has been read without waiting for more. What was read before a signal or a wrong line is still sent.
+async fn send_all(
+    input: Input,
+    mut import: Import<'_>,
+    bar: &ProgressBar,
+) -> Result<SendSummary, Failure> {
+    let shutdown = Shutdown::new();
+    shutdown
+        .on_signals()
+        .map_err(|error| Failure::io("cannot listen for signals", error))?;
+    let mut messages = input.read();
+    let mut summary = SendSummary::default();
+    loop {
+        let mut read = Vec::new();
+        tokio::select! {
+            biased;
+            _ = shutdown.requested(), if !messages.is_closed() => {
+                messages.close();
+                summary.stop = Some(Failure::Declined(INTERRUPTED.to_owned()));
+            }
+            count = messages.recv_many(&mut read, CHUNK) => if count == 0 {
+                return Ok(summary);
+            }
+        }
+        let mut chunk = Vec::new();
+        for message in read {
+            match message {
+                Ok(message) => chunk.push(message),
+                Err(failure) => summary.stop = Some(failure),
+            }
+        }
+        let had_failed = summary.failed > 0;
+        for outcome in import.send(chunk).await? {
+            summary.record(outcome);
+        }
+        bar.set_position(summary.sent);
+        // The report of a pipe may be hours away.
+        if let Some(error) = &summary.last_error
+            && !had_failed
+            && !messages.is_closed()
+        {
+            bar.suspend(|| warn(&format!("mqadmin send: a message was not sent: {error}")));
+        }
+    }
+}
+
+#[derive(Default)]
+struct SendSummary {
+    sent: u64,
+    duplicates: u64,
+    unconfirmed: u64,
+    failed: u64,
+    ids: Vec<String>,
+    recall_handles: Vec<String>,
+    last_error: Option<Error>,
+    /// Why the input was not read to its end.
+    stop: Option<Failure>,
+}
+
+impl SendSummary {
+    /// `None` stands for a message that was held back behind a failed one.
+    fn record(&mut self, outcome: Option<Result<SendReceipt, Error>>) {
+        match outcome {
+            None => self.failed += 1,
+            Some(Err(error)) => {
+                self.failed += 1;
+                self.last_error = Some(error);
+            }
+            Some(Ok(receipt)) => {
+                self.sent += 1;
+                self.duplicates += u64::from(receipt.is_duplicate());
+                self.unconfirmed += u64::from(receipt.status != SendStatus::Stored);
+                if self.ids.len() < MAX_IDS {
+                    self.recall_handles
+                        .extend(receipt.recall_handle().map(str::to_owned));
+                    self.ids.push(receipt.id);
+                }
+            }
+        }
+    }
+
+    fn report(mut self, topic: &str, elapsed: Duration) -> Outcome {
+        let (sent, ms) = (self.sent, elapsed.as_millis() as u64);
+        if sent == 0
+            && let Some(failure) = self
+                .stop
+                .take()
+                .or(self.last_error.take().map(Failure::from))
+        {
+            return Err(failure);
+        }
+        let mut json = json!({ "topic": topic, "sent": sent, "failed": self.failed, "ms": ms, "ids": self.ids });
+        let mut lines = vec![format!(
+            "{} sent to {topic} in {ms} ms",
+            text::count(sent, "message")
+        )];
+        if self.duplicates > 0 {
+            json["duplicates"] = json!(self.duplicates);
+            let duplicates = text::count_as(self.duplicates, "duplicate was", "duplicates were");
+            lines.push(format!(
+                "{duplicates} not stored again ({WINDOW_ATTRIBUTE})."
+            ));
+        }
+        if !self.recall_handles.is_empty() {
+            json["recallHandles"] = json!(self.recall_handles);
+            lines.push(if sent == 1 {
+                format!("It waits for its time: `mqadmin timer list {topic}` shows it.")
+            } else {
+                format!("They wait for their time: `mqadmin timer list {topic}` shows them.")
+            });
+        }
+        let unconfirmed = (self.unconfirmed > 0).then(|| {
+            let messages = text::count(self.unconfirmed, "message");
+            format!("the master has stored {messages} that its disk or its slaves did not confirm")
+        });
+        let failed = text::count_as(self.failed, "message was", "messages were");
+        Ok(Report::new(json)
+            .lines(lines)
+            .with_warnings(unconfirmed)
+            .missing(
+                self.last_error
+                    .map(|error| format!("{failed} not sent, the last: {error}")),
+            )
+            .missing(
+                self.stop
+                    .map(|failure| format!("stopped there: {}", failure.describe())),
+            ))
+    }
+}

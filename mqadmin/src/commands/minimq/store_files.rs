@@ -1,0 +1,319 @@
+//! Reads stores on disk without a broker: checks all records, or shows them.
+
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use indicatif::ProgressBar;
+use minimq_broker::internal::JournalCheck;
+use minimq_protocol::message::RecordRef;
+use minimq_protocol::name::JOURNAL_TOPIC;
+use minimq_store::internal::verify_and_show;
+use minimq_store::verify::{ReaderOptions, StoreReader};
+use minimq_store::{RecoveryProgress, StoreError};
+use serde_json::{Value, json};
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::integer;
+use crate::output::report::{Colour, Form, Report, print_line};
+use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// How many findings are listed.
+const TOLD: usize = 1000;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "storeVerify",
+        about: "Check the records, journal, queues and index of a store without changing it",
+        example: "storeVerify /var/lib/minimq/store",
+        danger: None,
+        run: &Run::offline(async |_, store: &Store| verify(store)),
+    },
+    CommandSpec {
+        name: "storeDump",
+        about: "Show the records of a store on disk in log order",
+        example: "storeDump /var/lib/minimq/store -t Orders --max 100",
+        danger: None,
+        run: &Run::offline(async |cx, args: &StoreDumpArgs| dump(cx, args)),
+    },
+];
+
+/// Where a store is, and how it is opened.
+#[derive(Args)]
+struct Store {
+    /// The store: the broker's storePathRootDir
+    dir: String,
+    /// The folders of the log, separated by commas, if the broker's storePathCommitLog is set
+    #[arg(long)]
+    commit_log: Option<String>,
+    /// Reads the store even if a broker has it open; the end of the log may then look damaged
+    #[arg(long)]
+    while_running: bool,
+}
+
+#[derive(Args)]
+struct StoreDumpArgs {
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Only this queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// Only from this commit-log offset on
+    #[arg(long, value_parser = integer::<i64>)]
+    from: Option<i64>,
+    /// Maximum number of records
+    #[arg(long, value_parser = integer::<u64>)]
+    max: Option<u64>,
+    #[command(flatten)]
+    store: Store,
+}
+
+fn failed(error: StoreError) -> Failure {
+    match error {
+        StoreError::Locked { .. } => {
+            Failure::Refused(format!("{error}; stop it, or give --while-running"))
+        }
+        other => Failure::Refused(other.to_string()),
+    }
+}
+
+fn open(store: &Store) -> Result<StoreReader, Failure> {
+    let path = Path::new(&store.dir);
+    let given = store.commit_log.as_deref();
+    let commit_log_folders: Vec<PathBuf> = given
+        .into_iter()
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|folder| !folder.is_empty())
+        .map(PathBuf::from)
+        .collect();
+    let mut folders = std::iter::once(path).chain(commit_log_folders.iter().map(PathBuf::as_path));
+    if let Some(missing) = folders.find(|folder| !folder.is_dir()) {
+        return Err(Failure::NotFound(format!(
+            "no folder {}",
+            missing.display()
+        )));
+    }
+    if commit_log_folders.is_empty() && !path.join("commitlog").is_dir() {
+        return Err(Failure::NotFound(format!(
+            "{} is not a store: it has no folder commitlog; if the log is elsewhere, give --commit-log",
+            path.display()
+        )));
+    }
+    let options = ReaderOptions {
+        while_running: store.while_running,
+        commit_log_folders,
+        most_findings: TOLD,
+        ..ReaderOptions::default()
+    };
+    let reader = StoreReader::open(path, &options).map_err(failed)?;
+    match given {
+        Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
+            "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
+        ))),
+        _ => Ok(reader),
+    }
+}
+
+pub(super) fn bar() -> ProgressBar {
+    crate::output::terminal::bar(
+        "{bar:40} {percent}% {bytes} of {total_bytes}, {binary_bytes_per_sec}, {eta} left",
+    )
+}
+
+fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
+    bar.set_length(progress.total);
+    bar.set_position(progress.scanned);
+}
+
+fn verify(store: &Store) -> Outcome {
+    let reader = open(store)?;
+    let bar = bar();
+    let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(failed)?;
+    let report = verify_and_show(
+        &reader,
+        &mut |progress| advance(&bar, progress),
+        &mut |record| journal.see(record),
+    )
+    .map_err(failed)?;
+    bar.finish_and_clear();
+    let end = report.log.end.get();
+    let of_journal = journal.findings(report.log_min.get());
+    let told_of_journal = || of_journal.iter().take(TOLD).cloned();
+    let findings: Vec<String> = report
+        .findings
+        .list
+        .iter()
+        .map(ToString::to_string)
+        .chain(told_of_journal())
+        .collect();
+    let (damage, damage_total) = report.findings.damage();
+    let damage: Vec<String> = damage
+        .iter()
+        .map(ToString::to_string)
+        .chain(told_of_journal())
+        .collect();
+    let damage_total = damage_total + of_journal.len() as u64;
+    let is_sound = report.is_sound() && of_journal.is_empty();
+    let needs_recovery = !is_sound && damage_total == 0;
+    let json = json!({
+        "sound": is_sound, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
+        "records": report.log.records, "damaged": report.log.damaged.len(),
+        "cutAt": report.log.cut.as_ref().map(|cut| cut.at.get()),
+        "queues": {
+            "count": report.queues.queues, "matched": report.queues.matched,
+            "behind": report.queues.behind, "superseded": report.queues.superseded,
+        },
+        "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
+        "journal": { "records": journal.records(), "gaps": of_journal.len() },
+        "findings": findings, "findingsTotal": report.findings.total + of_journal.len() as u64,
+    });
+    let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
+    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
+    let mut out = Report::new(json)
+        .line(format!(
+            "log:    {} in {} from {} to {end}; the last stop was {}",
+            text::count(report.log.records, "record"),
+            text::size(length),
+            report.log_min.get(),
+            if report.clean { "clean" } else { "not clean" }
+        ))
+        .line(format!(
+            "queues: {} with {}, {} to be made again at the next start, {} left over",
+            report.queues.queues,
+            matching(report.queues.matched),
+            report.queues.behind,
+            report.queues.superseded
+        ))
+        .line(format!(
+            "index:  {} with {}, {} to be made again at the next start",
+            text::count(report.index.files, "file"),
+            matching(report.index.matched),
+            report.index.behind
+        ));
+    if is_sound {
+        return Ok(out.painted(Colour::Green, "the store is sound"));
+    }
+    if let Some(flushed) = report
+        .checkpoint
+        .flushed_offset
+        .filter(|flushed| *flushed > end)
+    {
+        out = out.line(format!(
+            "the broker had written its log up to {flushed}. A copy of a running store lacks the rest; any other store has lost it"
+        ));
+    }
+    if needs_recovery {
+        let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
+        return Ok(out.painted(Colour::Green, line));
+    }
+    for finding in &damage {
+        out = out.painted(Colour::Red, finding.clone());
+    }
+    let more = damage_total.saturating_sub(damage.len() as u64);
+    if more > 0 {
+        out = out.line(format!("and {more} more"));
+    }
+    // A part without a readable head may have been of the journal too.
+    let may_be_of_journal = report.log.damaged.iter().any(|range| {
+        let record = range.record.as_ref();
+        record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
+    });
+    if of_journal.is_empty() && may_be_of_journal {
+        out = out.line(
+            "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
+        );
+    }
+    Ok(out.partly(text::count(damage_total, "finding")))
+}
+
+fn record_json(record: &RecordRef<'_>) -> Value {
+    let properties: serde_json::Map<String, Value> = record
+        .properties()
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.into()))
+        .collect();
+    json!({
+        "commitLogOffset": record.physical_offset(), "size": record.size(), "topic": record.topic(),
+        "queueId": record.queue_id(), "queueOffset": record.queue_offset(), "stored": record.store_timestamp(),
+        "born": record.born_timestamp(), "bornHost": record.born_host().to_string(), "sysFlag": record.sys_flag(),
+        "flag": record.flag(), "reconsumeTimes": record.reconsume_times(), "tags": record.tags(),
+        "keys": record.keys(), "properties": properties, "bodyLength": record.body().len(),
+        "body": String::from_utf8_lossy(record.body()),
+    })
+}
+
+fn record_line(record: &RecordRef<'_>) -> String {
+    format!(
+        "{} {} queueId={} queueOffset={} size={} stored={} tags={} keys={} BODY: {}",
+        record.physical_offset(),
+        record.topic(),
+        record.queue_id(),
+        record.queue_offset(),
+        record.size(),
+        text::time(record.store_timestamp()),
+        record.tags().unwrap_or_default(),
+        record.keys().unwrap_or_default(),
+        crate::commands::shared::formats::body_text(record.body())
+    )
+}
+
+fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
+    let topic = args.topic.as_deref();
+    let queue_id = args.queue_id;
+    let from = args.from.unwrap_or(i64::MIN);
+    let most = args.max.unwrap_or(u64::MAX);
+    let reader = open(&args.store)?;
+    let bar = bar();
+    let (mut shown, mut stopped) = (0, None);
+    let report = reader
+        .for_each_record(
+            |record| {
+                if shown >= most {
+                    return ControlFlow::Break(());
+                }
+                let wanted = record.physical_offset() >= from
+                    && topic.is_none_or(|topic| record.topic() == topic)
+                    && queue_id.is_none_or(|id| record.queue_id() == id);
+                if !wanted {
+                    return ControlFlow::Continue(());
+                }
+                shown += 1;
+                let line = match cx.form {
+                    Form::Json => record_json(record).to_string(),
+                    Form::Text => record_line(record),
+                };
+                match print_line(&line) {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(failure) => {
+                        stopped = Some(failure);
+                        ControlFlow::Break(())
+                    }
+                }
+            },
+            &mut |progress| advance(&bar, progress),
+        )
+        .map_err(failed)?;
+    bar.finish_and_clear();
+    if let Some(failure) = stopped {
+        return Err(failure);
+    }
+    let mut out = Report::shown();
+    if let Some(report) = report {
+        for range in &report.damaged {
+            out = out.partly(format!(
+                "damaged from {} to {}: {}",
+                range.from.get(),
+                range.to.get(),
+                range.reason
+            ));
+        }
+        if let Some(cut) = &report.cut {
+            out = out.partly(format!("torn at {}: {}", cut.at.get(), cut.reason));
+        }
+    }
+    Ok(out)
+}

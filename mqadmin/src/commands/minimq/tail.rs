@@ -1,0 +1,193 @@
+//! Shows the messages of a topic as they arrive, filtered by tags, expressions or a WebAssembly module.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use minimq_client::admin::{Expression, PullRequest, PullStatus};
+use minimq_client::{Delivery, Error, MessageQueue};
+use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
+
+use super::last_messages::newest;
+use super::wasm::{LocalFilter, read_module};
+use crate::commands::shared::formats::{message_json, message_line};
+use crate::connection::context::Context;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::options::period::Period;
+use crate::options::values::{integer, within};
+use crate::output::report::{Colour, Report, warn};
+use crate::queries::selection::{Content, Selection};
+use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
+
+/// How long a broker may hold a pull. One that hangs is noticed only after that time.
+const HOLD: Duration = Duration::from_secs(2);
+/// Pause after a failed pull.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Limit of the number of queues.
+const MAX_QUEUES: usize = 4096;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "tail",
+    about: "Print a topic's messages as they arrive, without committing offsets",
+    example: "tail Orders --sql \"price > 10\"",
+    danger: None,
+    run: &Run::in_mode(Mode::Endless("--max"), tail),
+}];
+
+#[derive(Args)]
+struct TailArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    content: Content,
+    /// A filter module, run here
+    #[arg(long)]
+    wasm: Option<String>,
+    /// Begins with the newest N messages that match; in a pipe, with the last N of each queue
+    #[arg(long, default_value = "0", value_parser = within::<i64>(0..=i64::from(i32::MAX)))]
+    last: i64,
+    /// Stops after this many messages
+    #[arg(long, value_parser = integer::<u64>)]
+    max: Option<u64>,
+}
+
+/// Such as a syntax error in the expression. A broker that changes its role or stops names that kind of refusal.
+fn is_final(error: &Error) -> bool {
+    matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
+}
+
+async fn pull(
+    cx: &Context,
+    queue: MessageQueue,
+    offset: i64,
+    expression: Expression<'_>,
+) -> (MessageQueue, i64, Vec<Delivery>, Option<Error>) {
+    let pulled = cx
+        .admin
+        .pull_as(PullRequest {
+            queue: &queue,
+            expression,
+            offset,
+            max: 32,
+            hold: HOLD,
+            group: TOOLS_CONSUMER_GROUP,
+        })
+        .await;
+    match pulled {
+        Ok(pulled) => {
+            // At the end of the queue the offset does not change.
+            let next = match pulled.status {
+                PullStatus::NothingNew => offset,
+                _ => pulled.next_offset,
+            };
+            (queue, next, pulled.messages, None)
+        }
+        Err(error) => {
+            if !is_final(&error) {
+                tokio::time::sleep(PAUSE).await;
+            }
+            (queue, offset, Vec::new(), Some(error))
+        }
+    }
+}
+
+async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
+    let topic = &args.topic;
+    let most = args.max;
+    let selection = Selection::new(&Period::default(), &args.content)?;
+    let expression = selection.expression();
+    let mut filter = match args.wasm.as_deref() {
+        Some(path) => Some(LocalFilter::compile(
+            path,
+            &read_module(path)?,
+            topic,
+            TOOLS_CONSUMER_GROUP,
+        )?),
+        None => None,
+    };
+    let route = cx.admin.topic_route(topic).await?;
+    if route.readable.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "topic {topic} has no queue to read"
+        )));
+    }
+    if route.readable.len() > MAX_QUEUES {
+        return Err(Failure::Usage(format!(
+            "topic {topic} has {} queues, {MAX_QUEUES} can be followed",
+            route.readable.len()
+        )));
+    }
+    let ends = cx
+        .all(&route.readable, |queue| cx.admin.max_offset(queue))
+        .await;
+    let (mut batch, mut back) = (Vec::new(), args.last);
+    if dialect::is_plain() && args.last > 0 {
+        let found = newest(cx, topic, &selection, args.last as usize).await?;
+        for missing in &found.missing {
+            warn(&format!("mqadmin tail: {missing}"));
+        }
+        (batch, back) = (found.matches, 0);
+        batch.reverse();
+    }
+    let mut pulls = FuturesUnordered::new();
+    for (queue, end) in route.readable.iter().zip(ends) {
+        let from = (end? - back).max(0);
+        // The pull brings what has arrived during the search.
+        batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
+        pulls.push(pull(cx, queue.clone(), from, expression));
+    }
+    let mut shown = 0;
+    let mut failing: BTreeMap<MessageQueue, String> = BTreeMap::new();
+    if most == Some(0) {
+        return Ok(Report::shown());
+    }
+    loop {
+        if let Some(warning) = selection.take_warning() {
+            warn(&format!("mqadmin tail: {warning}"));
+        }
+        for message in batch {
+            if let Some(filter) = &mut filter {
+                match filter.keeps(message.record()) {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(error) => {
+                        warn(&format!("mqadmin tail: {}: {error}", message.id()));
+                        continue;
+                    }
+                }
+            }
+            let line = message_line(&message, true);
+            let mut report = Report::new(message_json(&message));
+            report = if message.attempts() > 0 {
+                report.painted(Colour::Yellow, line)
+            } else {
+                report.line(line)
+            };
+            cx.show(&report)?;
+            shown += 1;
+            if most.is_some_and(|most| shown >= most) {
+                return Ok(Report::shown());
+            }
+        }
+        let Some((queue, next, messages, failed)) = pulls.next().await else {
+            return Ok(Report::shown());
+        };
+        match failed {
+            Some(error) if is_final(&error) => return Err(error.into()),
+            Some(error) => {
+                let text = error.to_string();
+                if failing.insert(queue.clone(), text.clone()).is_none() {
+                    warn(&format!("mqadmin tail: {queue}: {text}"));
+                }
+            }
+            None => {
+                failing.remove(&queue);
+            }
+        }
+        batch = messages;
+        batch.retain(|message| selection.keeps(message));
+        pulls.push(pull(cx, queue, next, expression));
+    }
+}

@@ -1,0 +1,156 @@
+//! Timed messages: lists those that wait, and recalls them.
+
+use clap::Args;
+use minimq_protocol::body::WaitingMessage;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::within;
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::timers::waiting;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// The most messages that are listed.
+const MOST_LISTED: usize = 100_000;
+/// The most messages that one recall by key takes. A broker finds little more by one key.
+const MOST_RECALLED: usize = 1000;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "timerList",
+        about: "List the timed messages that wait for a topic, the next one first",
+        example: "timerList -t Orders -k order-17",
+        danger: None,
+        run: &Run::of(list),
+    },
+    CommandSpec {
+        name: "timerRecall",
+        about: "Take back timed messages, so that they are never delivered",
+        example: "timerRecall -t Orders -k order-17",
+        danger: Some("keeps the messages from ever being delivered"),
+        run: &Run::of(recall),
+    },
+];
+
+#[derive(Args)]
+pub(crate) struct TimerListArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only those with this key or id
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Most messages
+    #[arg(long, default_value = "100", value_parser = within::<usize>(1..=MOST_LISTED))]
+    max: usize,
+}
+
+#[derive(Args)]
+pub(crate) struct TimerRecallArgs {
+    /// The topic, with -k
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// All messages that wait with this key or id
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Instead of these: the recall handle of one message
+    #[arg(long)]
+    handle: Option<String>,
+}
+
+const COLUMNS: &[Column<WaitingMessage>] = &[
+    ("#Due", "due", |one| {
+        shown(one.due_timestamp, text::time(one.due_timestamp))
+    }),
+    ("#Broker", "broker", |one| same(one.broker_name.as_str())),
+    ("#QID", "queueId", |one| same(one.queue_id)),
+    ("#Message ID", "id", |one| same(one.id.as_str())),
+    ("#OffsetID", "offsetId", |one| same(one.offset_id.as_str())),
+    ("#Tags", "tags", |one| same(one.tags.as_str())),
+    ("#Keys", "keys", |one| {
+        shown(Vec::from_iter(one.keys.split_whitespace()), &one.keys)
+    }),
+    ("", "born", |one| same(one.born_timestamp)),
+    ("", "bodyLength", |one| same(one.body_length)),
+    ("", "recallHandle", |one| same(one.recall_handle.as_deref())),
+];
+
+pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
+    let max = args.max;
+    cx.expect_sets_of(&args.topic).await?;
+    let (mut messages, missing) = waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
+    let has_more = messages.len() > max;
+    messages.truncate(max);
+    let more = has_more.then(|| "More messages wait: --max shows them.".to_owned());
+    Ok(Report::default()
+        .columns(&messages, COLUMNS)
+        .lines(more)
+        .missing(missing))
+}
+
+pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
+    let mut asked = None;
+    let (handles, mut missing) = match (
+        args.handle.as_deref(),
+        args.topic.as_deref(),
+        args.key.as_deref(),
+    ) {
+        (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
+        (None, Some(topic), Some(key)) => {
+            cx.expect_sets_of(topic).await?;
+            let (messages, mut missing) = waiting(cx, topic, Some(key), MOST_RECALLED).await?;
+            // Name servers forget a broker that has been away for long, so only the user can tell whether one is missing.
+            let route = cx.admin.topic_route(topic).await?;
+            let names = Vec::from_iter(route.each_broker().map(|(name, _)| name)).join(", ");
+            let hint = &*asked.insert(format!(
+                "Looked at {names}. If the topic has a broker that is away, repeat this when it is back."
+            ));
+            if messages.is_empty() && missing.is_empty() {
+                return Err(Failure::NotFound(format!(
+                    "no message with the key or id {key} waits for topic {topic}. {hint}"
+                )));
+            }
+            missing.extend(
+                (messages.len() == MOST_RECALLED).then(|| {
+                    "more messages may wait with this key: run the command again".to_owned()
+                }),
+            );
+            (
+                messages
+                    .into_iter()
+                    .map(|message| message.recall_handle)
+                    .collect(),
+                missing,
+            )
+        }
+        _ => {
+            return Err(Failure::Usage(
+                "give either --handle, or a topic and --key".to_owned(),
+            ));
+        }
+    };
+    let answers = cx.all(&handles, async |handle| match handle {
+        Some(handle) => Ok(cx.admin.recall(handle).await?),
+        None => Err(Failure::Refused(
+            "a message cannot be recalled: its producer gave it no id".to_owned(),
+        )),
+    });
+    let (mut recalled, mut failures) = (Vec::new(), Vec::new());
+    for answer in answers.await {
+        match answer {
+            Ok(id) => recalled.push(id),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    if let Some(failure) = failures.pop_if(|_| recalled.is_empty()) {
+        return Err(failure);
+    }
+    missing.extend(failures.iter().map(Failure::describe));
+    let lines = recalled.iter().map(|id| format!("{id} is recalled"));
+    Ok(Report::new(json!({ "recalled": recalled }))
+        .lines(lines.chain(asked))
+        .missing(missing))
+}

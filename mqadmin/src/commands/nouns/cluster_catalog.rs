@@ -1,0 +1,252 @@
+//! `mqadmin cluster init`, `join` and `status`.
+
+use clap::Args;
+use minimq_client::Credentials;
+use minimq_client::internal::catalog_client;
+use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::internal::catalog::map::{
+    MAX_CATALOG_BYTES, Reason, Status, StatusQuery, Version,
+};
+use minimq_protocol::internal::catalog::setting::Kind;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::target::{Target, cluster_or_only};
+use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
+use crate::operations::catalog::init::{Init, Origin};
+use crate::operations::catalog::join::Candidate;
+use crate::operations::catalog::merge::{CATALOG, Difference};
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::catalog::{SetStatus, set_statuses};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(super) const INIT: CommandSpec = CommandSpec {
+    name: "cluster init",
+    about: "Keep the settings of all sets in one catalog, or rebuild a lost one",
+    example: "cluster init --prefer broker-a",
+    danger: Some(
+        "moves the settings into a catalog, after which the cluster cannot go back to a release before 0.1.4",
+    ),
+    run: &Run::of(init),
+};
+
+pub(super) const JOIN: CommandSpec = CommandSpec {
+    name: "cluster join",
+    about: "Add a set with settings of its own to the catalog",
+    example: "cluster join broker-b --prefer catalog",
+    danger: None,
+    run: &Run::of(join),
+};
+
+pub(super) const STATUS: CommandSpec = CommandSpec {
+    name: "cluster status",
+    about: "Show the catalog's revision, and the state of each set",
+    example: "cluster status",
+    danger: None,
+    run: &Run::of(status),
+};
+
+#[derive(Args, Default)]
+struct ClusterArgs {
+    /// The cluster; needed only if there are several
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
+}
+
+#[derive(Args, Default)]
+struct InitArgs {
+    #[command(flatten)]
+    scope: ClusterArgs,
+    /// The set whose value wins a conflict; of several, separated by , the first that has one
+    #[arg(long, value_delimiter = ',')]
+    prefer: Vec<String>,
+    /// Leaves out these sets, separated by , which must join later
+    #[arg(long, value_delimiter = ',')]
+    without: Vec<String>,
+}
+
+#[derive(Args)]
+struct JoinArgs {
+    /// The set's brokerName
+    set: String,
+    /// Whose value wins a conflict: catalog, or the name of the set
+    #[arg(long)]
+    prefer: Option<String>,
+}
+
+async fn init(cx: &Context, args: &InitArgs) -> Outcome {
+    let cluster = &cluster_or_only(cx, args.scope.cluster.as_deref()).await?;
+    let done = Init {
+        cluster,
+        prefer: &args.prefer,
+        without: &args.without,
+    }
+    .run(cx)
+    .await?;
+    let is = if cx.dry_run { "would be" } else { "is" };
+    let result = match &done.origin {
+        Origin::Merged => format!("the catalog of {cluster} {is} created"),
+        Origin::Rebuilt(source) => {
+            format!("the catalog of {cluster} {is} rebuilt from the copy of {source}")
+        }
+        Origin::Existing => format!("the catalog of {cluster} already exists"),
+    };
+    let joined = (!done.joined.is_empty() && !cx.dry_run)
+        .then(|| format!("joined: {}", done.joined.join(", ")));
+    Ok(
+        merge_report(cx, &done.version, &done.differences, &done.joined)
+            .line(result)
+            .lines(joined)
+            .missing(done.missing),
+    )
+}
+
+async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
+    if prefer
+        .as_ref()
+        .is_some_and(|prefer| prefer != CATALOG && prefer != set)
+    {
+        return Err(Failure::Usage(format!(
+            "--prefer must be {CATALOG} or {set}"
+        )));
+    }
+    let candidate = read_candidate(cx, set).await?;
+    let done = candidate.join(cx, prefer.as_slice()).await?;
+    let target = Target {
+        broker: Some(set.clone()),
+        cluster: None,
+    };
+    let lagging = match target.catalog(cx).await? {
+        Some(catalog) => {
+            confirm(cx, &catalog, Subject::Kinds(Kind::ALL))
+                .await
+                .missing
+        }
+        None => Vec::new(),
+    };
+    let result = match (candidate.is_member(), cx.dry_run) {
+        (true, _) => "is a member of",
+        (false, true) => "would join",
+        (false, false) => "has joined",
+    };
+    Ok(merge_report(
+        cx,
+        &done.version,
+        &done.differences,
+        std::slice::from_ref(set),
+    )
+    .missing(lagging)
+    .line(format!(
+        "{set} {result} the catalog of {}",
+        candidate.master.cluster
+    )))
+}
+
+async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
+    let mut members = cx.places(None).await?;
+    members.retain(|place| place.broker == set);
+    Candidate::read(cx, &members).await?.ok_or_else(|| {
+        Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
+    })
+}
+
+fn merge_report(
+    cx: &Context,
+    version: &Version,
+    differences: &[Difference],
+    joined: &[String],
+) -> Report {
+    let joined = if cx.dry_run { &[] } else { joined };
+    Report::new(json!({ "id": version.id, "revision": version.revision, "joined": joined, "differences": differences }))
+        .lines(differences.iter().map(Difference::to_string))
+}
+
+const SET_COLUMNS: &[Column<SetStatus>] = &[
+    ("#Set", "set", |set| same(&*set.name)),
+    ("#State", "state", |set| {
+        same(set.state.map(SetState::as_str))
+    }),
+    ("#Standing", "standing", |set| same(set.standing())),
+    ("#Revision", "revision", |set| same(set.revision())),
+    ("#Problems", "problems", |set| {
+        let problems = set.problems();
+        shown(problems.clone(), problems.join("; "))
+            .colour_row_if(!problems.is_empty(), Colour::Red)
+    }),
+];
+
+async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
+    let cluster = &cluster_or_only(cx, args.cluster.as_deref()).await?;
+    let sets = set_statuses(cx, cluster).await?;
+    let (status, failure) = match catalog_client(&cx.admin, cluster)
+        .status(&StatusQuery::default())
+        .await
+    {
+        Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
+        answer => (answer.unwrap_or_default(), None),
+    };
+    let version = status.version.as_ref();
+    let report = Report::new(json!({
+        "cluster": cluster,
+        "id": version.map(|version| &version.id),
+        "revision": version.map(|version| version.revision),
+        "entries": version.map(|_| status.entries),
+        "bytes": version.map(|_| status.bytes),
+    }));
+    let report = match (version, failure) {
+        (Some(Version { id, revision , .. }), _) => report.line(format!(
+            "catalog {id} of {cluster}: revision {revision}, {}, {} of {}",
+            text::count_as(status.entries, "entry", "entries"),
+            text::size(status.bytes.unsigned_abs()),
+            text::size(MAX_CATALOG_BYTES as u64)
+        )),
+        (None, Some(refusal)) => report.partly(format!("the catalog could not be read: {refusal}")),
+        (None, None) if sets.iter().any(|set| set.revision().is_some()) => {
+            report.partly(format!("the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"))
+        }
+        (None, None) => report.line(format!("{cluster} has no catalog: `mqadmin cluster init` makes one")),
+    };
+    let is_outdated = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
+    let report = report.missing(is_outdated.then(|| {
+        format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
+    }));
+    Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
+}
+
+/// Does what `mqadmin cluster init` does, and returns its warnings. They name the sets that need `mqadmin cluster join`.
+///
+/// # Errors
+/// Why the cluster has no catalog.
+pub async fn init_catalog(
+    name_servers: &str,
+    tls: Vec<(String, String)>,
+    account: Option<Credentials>,
+) -> Result<Vec<String>, String> {
+    let cx = Context::without_options(name_servers, tls, account).await?;
+    let report = init(&cx, &InitArgs::default())
+        .await
+        .map_err(|failure| failure.describe())?;
+    Ok([&cx.reach.take_warnings(), report.not_done()].concat())
+}
+
+/// Does what `mqadmin cluster join SET --prefer SET` does. Returns its warnings, and the differences that it has found.
+///
+/// # Errors
+/// Why the set stays outside of the catalog.
+pub async fn join_catalog(
+    name_servers: &str,
+    tls: Vec<(String, String)>,
+    account: Option<Credentials>,
+    set: &str,
+) -> Result<Vec<String>, String> {
+    let cx = Context::without_options(name_servers, tls, account).await?;
+    let prefer = [set.to_owned()];
+    let joined = async { read_candidate(&cx, set).await?.join(&cx, &prefer).await };
+    let joined = joined.await.map_err(|failure| failure.describe())?;
+    let mut warnings = cx.reach.take_warnings();
+    warnings.extend(joined.differences.iter().map(Difference::to_string));
+    Ok(warnings)
+}

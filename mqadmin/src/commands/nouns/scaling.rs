@@ -1,0 +1,233 @@
+//! `topic resize`, and `broker drain`, `resume` and `retire`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
+use serde_json::json;
+
+use crate::connection::context::{Context, Place};
+use crate::failure::Failure;
+use crate::operations::scaling::drain::{self, Direction};
+use crate::operations::scaling::moves::Move;
+use crate::operations::scaling::resize::{self, Wanted};
+use crate::operations::scaling::retire;
+use crate::operations::scaling::session::{ScalingArgs, Session};
+use crate::options::values::WrongValue;
+use crate::output::columns::{same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(super) const RESIZE: CommandSpec = CommandSpec {
+    name: "topic resize",
+    about: "Change a topic's queues or broker sets, and keep the order of its messages",
+    example: "topic resize Orders --queues 8 --sets broker-a,broker-b",
+    danger: None,
+    run: &Run::of(resize),
+};
+
+pub(super) const DRAIN: CommandSpec = CommandSpec {
+    name: "broker drain",
+    about: "Move a set's producers to the other sets, and keep the order of messages",
+    example: "broker drain broker-a",
+    danger: Some("pauses the set's ordered topics, and keeps producers away from it"),
+    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Drain).await),
+};
+
+pub(super) const RESUME: CommandSpec = CommandSpec {
+    name: "broker resume",
+    about: "Let a drained set take messages again",
+    example: "broker resume broker-a",
+    danger: None,
+    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Resume).await),
+};
+
+pub(super) const RETIRE: CommandSpec = CommandSpec {
+    name: "broker retire",
+    about: "Take a drained set out of its cluster, if no message is left there",
+    example: "broker retire broker-a --abandon dead-letters",
+    danger: Some("takes the set out of all routes"),
+    run: &Run::of(retire),
+};
+
+#[derive(Args)]
+struct ResizeArgs {
+    #[command(flatten)]
+    wanted: Wanted,
+    /// Undoes a resize while its topic is paused
+    #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread", "max_lag"])]
+    abort: bool,
+    #[command(flatten)]
+    scaling: ScalingArgs,
+}
+
+#[derive(Args)]
+struct SetArgs {
+    /// The name of a set
+    set: String,
+    /// Pauses this topic even if nothing shows that it is ordered; may be repeated
+    #[arg(long, value_name = "TOPIC")]
+    ordered: Vec<String>,
+    #[command(flatten)]
+    scaling: ScalingArgs,
+}
+
+impl SetArgs {
+    async fn begin<'c>(&'c self, cx: &'c Context) -> Result<Session<'c>, Failure> {
+        if self.scaling.without.contains(&self.set) {
+            return Err(Failure::Usage(format!(
+                "--without is for other sets: if this one is lost for good, run `mqadmin broker retire {} --abandon all`",
+                self.set
+            )));
+        }
+        let mut session = Session::begin(cx, &self.scaling).await?;
+        session.ordered_topics = &self.ordered;
+        Ok(session)
+    }
+}
+
+#[derive(Args)]
+struct RetireArgs {
+    #[command(flatten)]
+    target: SetArgs,
+    /// Gives up these messages: all, or some of lag,retries,in-flight,delays,timers,transactions,dead-letters,archived
+    #[arg(long, value_parser = kinds)]
+    abandon: Option<BTreeSet<RemainsKind>>,
+}
+
+fn kinds(text: &str) -> Result<BTreeSet<RemainsKind>, WrongValue> {
+    if text == "all" {
+        return Ok(RemainsKind::ALL.iter().copied().collect());
+    }
+    let known = Vec::from_iter(RemainsKind::ALL.iter().map(|kind| kind.as_str())).join(",");
+    let kind = |name: &str| {
+        RemainsKind::from_name(name.trim())
+            .ok_or_else(|| WrongValue::new(name, format!("all, or some of {known}")))
+    };
+    text.split(',').map(kind).collect()
+}
+
+async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
+    let topic = &args.wanted.topic;
+    let session = Session::begin(cx, &args.scaling).await?;
+    let done = if args.abort {
+        resize::abort(&session, topic).await?
+    } else {
+        resize::resize(&session, &args.wanted).await?
+    };
+    let unfinished = done.unfinished();
+    let result = if args.abort { "as before" } else { "resized" };
+    Ok(headline(cx, "topic", topic, result)
+        .section("topics", moves_table(&[done.change]))
+        .missing(unfinished))
+}
+
+async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
+    let session = args.begin(cx).await?;
+    let moves = drain::turn(&session, &args.set, direction).await?;
+    let report = headline(cx, "set", &args.set, direction.state().as_str())
+        .section("topics", moves_table(&moves));
+    Ok(match direction {
+        Direction::Drain => report.section(
+            "left",
+            remains_table(&retire::count(&session, &args.set).await?),
+        ),
+        Direction::Resume => report,
+    })
+}
+
+async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
+    let set = &args.target.set;
+    let session = args.target.begin(cx).await?;
+    let abandoned = retire::retire(session, set, &args.abandon.clone().unwrap_or_default()).await?;
+    let table = remains_table(&abandoned);
+    let table = if abandoned.is_empty() {
+        table.without_text()
+    } else {
+        table
+    };
+    Ok(headline(cx, "set", set, SetState::Retired.as_str()).section("abandoned", table))
+}
+
+/// Adds a set's state and what is left at its master, if its cluster has a catalog.
+pub(super) async fn describe_set(cx: &Context, master: &Place) -> Vec<(&'static str, Report)> {
+    let standing = cx.admin.catalog_standing(&master.addr).await;
+    let Some(entry) = standing
+        .ok()
+        .and_then(|mut standing| standing.sets.remove(&master.broker))
+    else {
+        return Vec::new();
+    };
+    let state = Report::new(json!(entry.state.as_str()))
+        .line(format!("Set {} is {}.", master.broker, entry.state));
+    let mut query = RemainsQuery::default();
+    query.with_removed_queues = entry.state == SetState::Retired;
+    let remains = cx.admin.count_remains(&master.addr, &query).await;
+    let left = match remains.map_err(Failure::from) {
+        Ok(remains) => remains_table(&remains.items),
+        Err(failure) if failure.is_denied() => {
+            Report::default().line("Only an admin account sees what is left.")
+        }
+        Err(failure) => Report::failed(failure),
+    };
+    vec![("state", state), ("left", left)]
+}
+
+fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {
+    let report = Report::new(json!({ noun: name, "result": result, "dryRun": cx.dry_run }));
+    report.line(match cx.dry_run {
+        true => format!("Nothing was changed. The {noun} {name} would be {result}."),
+        false => format!("The {noun} {name} is {result}."),
+    })
+}
+
+fn moves_table(moves: &[Move]) -> Report {
+    let table = Report::default().columns(
+        moves,
+        &[
+            ("#Topic", "topic", |change| same(&*change.topic)),
+            ("#With Pause", "withPause", |change| same(change.pauses())),
+            ("#Write Queues", "writeQueues", |change| {
+                let counts = BTreeMap::from_iter(
+                    change
+                        .target()
+                        .iter()
+                        .map(|(set, placement)| (set, placement.write)),
+                );
+                let parts =
+                    Vec::from_iter(counts.iter().map(|(set, count)| format!("{set}:{count}")));
+                shown(json!(counts), parts.join(" "))
+            }),
+        ],
+    );
+    if moves.is_empty() {
+        table.without_text()
+    } else {
+        table
+    }
+}
+
+fn remains_table(items: &[Remainder]) -> Report {
+    if items.is_empty() {
+        return Report::new(json!([])).line("No message is left.");
+    }
+    Report::default().columns(
+        items,
+        &[
+            ("#Left", "kind", |item| same(item.kind.as_str())),
+            ("#Messages", "messages", |item| {
+                match item.is_count_unknown {
+                    true => shown(None::<i64>, "unknown"),
+                    false => same(item.count),
+                }
+            }),
+            ("#Topic", "topic", |item| same(item.topic.clone())),
+            ("#Group", "group", |item| same(item.group.clone())),
+            ("#Ends", "ends", |item| {
+                shown(item.ends_ms, text::time_or_na(item.ends_ms.unwrap_or(0)))
+            }),
+        ],
+    )
+}

@@ -1,0 +1,261 @@
+//! Access control: accounts and white lists of brokers.
+
+use std::io::BufRead;
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_common::user_text;
+use minimq_protocol::body::PlainAccessConfig;
+use serde_json::{Value, json};
+
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::options::values::{List, OrEmpty};
+use crate::output::columns::{same, shown};
+use crate::output::report::Report;
+use crate::queries::replication::absent_members;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "updateAclConfig",
+        about: "Create an account on brokers, or change its secret and permissions",
+        example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
+        danger: None,
+        run: &Run::of(update),
+    },
+    CommandSpec {
+        name: "deleteAclConfig",
+        about: "Remove an account from brokers",
+        example: "deleteAclConfig -c DefaultCluster -a billing",
+        danger: Some("deletes the account"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "clusterAclConfigVersion",
+        about: "Show which version of the access rules each broker has",
+        example: "clusterAclConfigVersion -c DefaultCluster",
+        danger: None,
+        run: &Run::of(versions),
+    },
+    CommandSpec {
+        name: "updateGlobalWhiteAddr",
+        about: "Set the addresses whose requests brokers accept without a signature",
+        example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
+        danger: None,
+        run: &Run::of(white_addresses),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct UpdateAclConfigArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The account
+    #[arg(short, long = "accessKey")]
+    access_key: String,
+    /// Its secret, at least 7 characters; - reads it from standard input
+    #[arg(short, long = "secretKey")]
+    secret_key: String,
+    /// Addresses from which it needs no signature
+    #[arg(short, long = "whiteRemoteAddress")]
+    white_remote_address: Option<OrEmpty>,
+    /// DENY, PUB, SUB or PUB|SUB
+    #[arg(short = 'i', long = "defaultTopicPerm")]
+    default_topic_perm: Option<String>,
+    /// DENY, PUB, SUB or PUB|SUB
+    #[arg(short = 'u', long = "defaultGroupPerm")]
+    default_group_perm: Option<String>,
+    /// topicA=DENY,topicB=SUB
+    #[arg(short, long = "topicPerms")]
+    topic_perms: Option<OrEmpty>,
+    /// groupA=DENY,groupB=SUB
+    #[arg(short, long = "groupPerms")]
+    group_perms: Option<OrEmpty>,
+    /// true or false
+    #[arg(short = 'm', long)]
+    admin: Option<bool>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct DeleteAclConfigArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The account
+    #[arg(short, long = "accessKey")]
+    access_key: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct UpdateGlobalWhiteAddrArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Addresses, separated by ,
+    #[arg(short = 'g', long = "globalWhiteRemoteAddresses")]
+    addresses: String,
+    /// The rules file they are written to
+    #[arg(short = 'p', long = "aclFileFullPath")]
+    file: Option<String>,
+}
+
+/// Reads the secret. `-` means standard input, so that the secret is not visible in the list of processes.
+pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
+    if text != "-" {
+        return Ok(text.to_owned());
+    }
+    let mut line = String::new();
+    user_text::reader(std::io::stdin())
+        .and_then(|mut input| input.read_line(&mut line))
+        .map_err(|error| Failure::io("cannot read the secret", error))?;
+    match line.trim() {
+        "" => Err(Failure::Usage(
+            "there is no secret on standard input".to_owned(),
+        )),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+/// Describes an account without its secret.
+fn describe(account: &PlainAccessConfig) -> String {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    let list = |values: &Option<Vec<String>>| values.clone().unwrap_or_default().join(",");
+    format!(
+        "PlainAccessConfig [accessKey={}, whiteRemoteAddress={}, defaultTopicPerm={}, defaultGroupPerm={}, topicPerms=[{}], groupPerms=[{}], admin={}]",
+        text(&account.access_key),
+        text(&account.white_remote_address),
+        text(&account.default_topic_perm),
+        text(&account.default_group_perm),
+        list(&account.topic_perms),
+        list(&account.group_perms),
+        account.admin
+    )
+}
+
+/// The brokers that get a change, and a line for each that misses it. Accounts are not copied between brokers, so a
+/// member that misses a change brings the old rules back when it is elected.
+async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let brokers = target.members(cx).await?;
+    if target.broker.is_some() {
+        return Ok((brokers, Vec::new()));
+    }
+    let not_reached = |who| {
+        format!("{who} was not reached and keeps its old rules: repeat the command when it is back")
+    };
+    let mut absent: Vec<String> = match absent_members(cx, target.cluster.as_deref()).await {
+        Ok(members) => members.into_iter().map(not_reached).collect(),
+        Err(failure) => vec![format!(
+            "cannot tell whether every member was reached: {}",
+            failure.describe()
+        )],
+    };
+    // A member that registers between the two questions is in neither answer.
+    let late = target.members(cx).await?.into_iter();
+    absent.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
+    Ok((brokers, absent))
+}
+
+/// Changes the rules of every broker. `what` begins the line that is printed for each.
+async fn change_rules(
+    cx: &Context,
+    target: &Target,
+    what: &str,
+    json: Value,
+    change: impl AsyncFn(&str) -> Result<(), Error>,
+) -> Outcome {
+    let (brokers, absent) = recipients(cx, target).await?;
+    let (done, missing) = cx.each(&brokers, |addr| change(addr)).await?;
+    let addrs = Vec::from_iter(done.iter().map(|(addr, ())| *addr));
+    Ok(Report::new(json)
+        .with_field("brokers", json!(addrs))
+        .lines(addrs.iter().map(|addr| format!("{what} {addr} success.")))
+        .missing(missing)
+        .missing(absent))
+}
+
+async fn update(cx: &Context, args: &UpdateAclConfigArgs) -> Outcome {
+    let account = PlainAccessConfig {
+        access_key: Some(args.access_key.clone()),
+        secret_key: Some(read_secret(&args.secret_key)?),
+        white_remote_address: args.white_remote_address.as_deref().map(str::to_owned),
+        default_topic_perm: args.default_topic_perm.clone(),
+        default_group_perm: args.default_group_perm.clone(),
+        topic_perms: args.topic_perms.as_deref().map(|text| List::from(text).0),
+        group_perms: args.group_perms.as_deref().map(|text| List::from(text).0),
+        admin: args.admin.unwrap_or(false),
+    };
+    let json = json!({ "accessKey": account.access_key });
+    let set = async |addr: &str| cx.admin.set_account(addr, &account).await;
+    let what = "create or update plain access config to";
+    let report = change_rules(cx, &args.target, what, json, set).await?;
+    Ok(report.line(describe(&account)))
+}
+
+async fn delete(cx: &Context, args: &DeleteAclConfigArgs) -> Outcome {
+    let key = &args.access_key;
+    let json = json!({ "accessKey": key });
+    let delete = async |addr: &str| cx.admin.delete_account(addr, key).await;
+    let what = "delete plain access config account from";
+    let report = change_rules(cx, &args.target, what, json, delete).await?;
+    Ok(report.line(format!("account's accesskey is:{key}")))
+}
+
+async fn versions(cx: &Context, target: &Target) -> Outcome {
+    let brokers = target.masters(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.access_version(addr))
+        .await?;
+    let mut versions = Vec::new();
+    for (_, found) in &done {
+        let files = found.files.0.iter();
+        let before = versions.len();
+        versions.extend(files.map(|(file, version)| (found, file.as_str(), version)));
+        if versions.len() == before {
+            versions.push((found, "", &found.version));
+        }
+    }
+    let report = Report::default().columns(
+        &versions,
+        &[
+            ("#Cluster Name", "cluster", |(found, ..)| {
+                same(&*found.cluster)
+            }),
+            ("#Broker Name", "broker", |(found, ..)| {
+                same(&*found.broker_name)
+            }),
+            ("#Broker Addr", "addr", |(found, ..)| {
+                same(&*found.broker_addr)
+            }),
+            ("#AclFilePath", "file", |(_, file, _)| same(*file)),
+            ("#AclConfigVersionNum", "counter", |(.., version)| {
+                same(version.counter)
+            }),
+            ("#AclLastUpdateTime", "timestamp", |(.., version)| {
+                shown(
+                    version.timestamp,
+                    crate::output::text::time_or_na(version.timestamp),
+                )
+            }),
+        ],
+    );
+    let scope = match target.broker.as_deref() {
+        Some(_) => "broker",
+        None => "cluster",
+    };
+    Ok(report
+        .line(format!(
+            "get {scope}'s plain access config version success."
+        ))
+        .missing(missing))
+}
+
+async fn white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {
+    let (addresses, file) = (&args.addresses, args.file.as_deref());
+    let json = json!({ "addresses": addresses });
+    let set = async |addr: &str| cx.admin.set_global_white_addrs(addr, addresses, file).await;
+    let what = "update global white remote addresses to";
+    change_rules(cx, &args.target, what, json, set).await
+}

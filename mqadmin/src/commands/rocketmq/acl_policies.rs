@@ -1,0 +1,315 @@
+//! The policies of ACL 2.0, with the commands and options of the stock tool of 5.5, and `aclCheck`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
+
+use super::user_copies::{Direction, copy_acls};
+use super::users::{change_everywhere, check_exists};
+use crate::commands::minimq::broker_internals::parts;
+use crate::commands::shared::replaced_acl_entries::replaced_entries;
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::options::values::List;
+use crate::output::columns::{Cell, same, shown};
+use crate::output::report::Report;
+use crate::queries::settings::policy_type;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "createAcl",
+        about: "Allow or deny actions of a user on topics, groups or the cluster",
+        example: "createAcl -c DefaultCluster -s User:billing -r Topic:Orders,Group:billing -a Sub -d Allow",
+        danger: None,
+        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "create acl").await),
+    },
+    CommandSpec {
+        name: "updateAcl",
+        about: "Replace a user's entries for some resources",
+        example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
+        danger: None,
+        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "update acl").await),
+    },
+    CommandSpec {
+        name: "deleteAcl",
+        about: "Remove a user's entry for one resource, or all its entries",
+        example: "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
+        danger: Some("deletes entries of the user's policies"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "getAcl",
+        about: "Show the policies of a user",
+        example: "getAcl -c DefaultCluster -s User:billing",
+        danger: None,
+        run: &Run::of(get),
+    },
+    CommandSpec {
+        name: "listAcl",
+        about: "List the policies of all users",
+        example: "listAcl -c DefaultCluster -r Orders",
+        danger: None,
+        run: &Run::of(list_acls),
+    },
+    CommandSpec {
+        name: "copyAcl",
+        about: "Add the policies of one broker to those of another",
+        example: "copyAcl -f broker-a -t broker-b",
+        danger: None,
+        run: &Run::of(async |cx, args: &CopyAclArgs| {
+            copy_acls(cx, &args.direction, args.subjects.as_ref()).await
+        }),
+    },
+    CommandSpec {
+        name: "aclCheck",
+        about: "Say whether a user may do something, and by which rule",
+        example: "aclCheck billing Sub Topic:Orders",
+        danger: None,
+        run: &Run::of(check),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct EntryArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    subject: String,
+    /// Such as Topic:Orders, Group:billing-*, Cluster:NAME or *, separated by ,
+    #[arg(short, long)]
+    resources: List,
+    /// Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,
+    #[arg(short, long)]
+    actions: List,
+    /// Allow or Deny
+    #[arg(short, long)]
+    decision: String,
+    /// Only for clients at these addresses or CIDR blocks, separated by ,
+    #[arg(short = 'i', long = "sourceIp")]
+    source_ip: Option<List>,
+    /// Custom, or Default, whose entries count only if no Custom one fits
+    #[arg(long = "policyType", default_value = "Custom")]
+    policy_type: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct DeleteAclArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    subject: String,
+    /// The resource of the entry [default: all entries]
+    #[arg(short, long)]
+    resources: Option<String>,
+    /// Custom, or Default, whose entries count only if no Custom one fits [default: Custom]
+    #[arg(long = "policyType")]
+    policy_type: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+pub(crate) struct GetAclArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    pub(crate) subject: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct ListAclArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Only subjects that contain this
+    #[arg(short, long)]
+    subject: Option<String>,
+    /// Only resources that contain this
+    #[arg(short, long)]
+    resource: Option<String>,
+}
+
+#[derive(Args)]
+struct CopyAclArgs {
+    #[command(flatten)]
+    direction: Direction,
+    /// Only these subjects, separated by ,
+    #[arg(short, long)]
+    subjects: Option<List>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct AclCheckArgs {
+    /// A user, or an account of plain_acl.yml
+    user: String,
+    /// Pub, Sub, Create, Update, Delete, Get or List
+    action: String,
+    /// Topic:NAME, Group:NAME or Cluster:NAME
+    resource: String,
+    #[command(flatten)]
+    target: Target,
+    /// The client's address; without it, rules with addresses do not count
+    #[arg(short = 'i', long = "sourceIp")]
+    source_ip: Option<String>,
+}
+
+async fn merge(cx: &Context, args: &EntryArgs, what: &str) -> Outcome {
+    let mut entry = PolicyEntryInfo::default();
+    entry.actions = args.actions.0.clone();
+    entry.source_ips = args.source_ip.clone().unwrap_or_default().0;
+    entry.decision = args.decision.clone();
+    let mut policy = PolicyInfo::default();
+    policy.policy_type = Some(args.policy_type.clone());
+    for resource in args.resources.0.iter().cloned() {
+        entry.resource = resource;
+        policy.entries.push(entry.clone());
+    }
+    let mut acl = AclInfo::default();
+    acl.subject = args.subject.clone();
+    acl.policies.push(policy);
+    let brokers = args.target.keepers(cx, Needs::AnyMember).await?;
+    let mut warnings = BTreeSet::new();
+    for before in cx
+        .all(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
+        .await
+    {
+        let before = before.map(Vec::from_iter);
+        warnings.extend(replaced_entries(before, std::slice::from_ref(&acl)));
+    }
+    let report = change_everywhere(cx, &args.target, what, async |addr| {
+        cx.admin.update_acl(addr, &acl).await
+    })
+    .await?;
+    Ok(report.with_warnings(warnings))
+}
+
+async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
+    let subject = &args.subject;
+    let policy = args.policy_type.as_deref().unwrap_or("Custom");
+    let resource = args.resources.as_deref();
+    if resource.is_none() && args.policy_type.is_some() {
+        return Err(Failure::Usage(
+            "--policyType needs -r: without it, the entries of both policies are deleted"
+                .to_owned(),
+        ));
+    }
+    if let Some(resource) = resource {
+        let what = format!("an entry of {subject} for {resource} (see `mqadmin user describe`)");
+        check_exists(cx, &args.target, &what, async |addr| {
+            let acl = cx.admin.acl(addr, subject).await?.unwrap_or_default();
+            let mut entries = acl.policies.iter().flat_map(|policy| &policy.entries);
+            Ok(entries.any(|entry| entry.resource == resource))
+        })
+        .await?;
+    }
+    change_everywhere(
+        cx,
+        &args.target,
+        "delete acl",
+        async |addr| match resource {
+            Some(resource) => {
+                cx.admin
+                    .delete_acl_entry(addr, subject, policy, resource)
+                    .await
+            }
+            None => cx.admin.delete_acl(addr, subject).await,
+        },
+    )
+    .await
+}
+
+pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.acl(addr, &args.subject))
+        .await?;
+    Ok(table(&parts(done, Option::into_iter)).missing(missing))
+}
+
+async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin
+                .acls(addr, args.subject.as_deref(), args.resource.as_deref())
+        })
+        .await?;
+    Ok(table(&parts(done, Vec::into_iter)).missing(missing))
+}
+
+struct Row<'a> {
+    addr: &'a str,
+    subject: &'a str,
+    policy_type: &'a str,
+    entry: &'a PolicyEntryInfo,
+}
+
+fn table(acls: &[(&str, AclInfo)]) -> Report {
+    let mut rows = Vec::new();
+    for (addr, acl) in acls {
+        for policy in &acl.policies {
+            rows.extend(policy.entries.iter().map(|entry| Row {
+                addr,
+                subject: &acl.subject,
+                policy_type: policy_type(policy),
+                entry,
+            }));
+        }
+    }
+    Report::default().columns(
+        &rows,
+        &[
+            ("#Subject", "subject", |row| same(row.subject)),
+            ("#PolicyType", "policyType", |row| same(row.policy_type)),
+            ("#Resource", "resource", |row| same(&*row.entry.resource)),
+            ("#Actions", "actions", |row| in_brackets(&row.entry.actions)),
+            ("#SourceIp", "sourceIps", |row| {
+                in_brackets(&row.entry.source_ips)
+            }),
+            ("#Decision", "decision", |row| same(&*row.entry.decision)),
+            ("#Addr", "addr", |row| same(row.addr)),
+        ],
+    )
+}
+
+fn in_brackets(items: &[String]) -> Cell {
+    shown(items, format!("[{}]", items.join(",")))
+}
+
+async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
+    let (verdicts, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.check_access(
+                addr,
+                &args.user,
+                &args.action,
+                &args.resource,
+                args.source_ip.as_deref(),
+            )
+        })
+        .await?;
+    let report = Report::default().columns(
+        &verdicts,
+        &[
+            ("#Addr", "addr", |(addr, _)| same(*addr)),
+            ("#Result", "allowed", |(_, verdict)| {
+                shown(
+                    verdict.allowed,
+                    if verdict.allowed { "allowed" } else { "denied" },
+                )
+            }),
+            ("#Rule", "rule", |(_, verdict)| same(&*verdict.rule)),
+        ],
+    );
+    Ok(report.missing(missing))
+}

@@ -1,0 +1,63 @@
+//! Shows how consumers would share the queues of a topic.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use minimq_client::rebalance::Allocation;
+use serde_json::{Value, json};
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::List;
+use crate::output::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// Limit of the number of consumers.
+const MAX_CONSUMERS: usize = 100_000;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "allocateMQ",
+    about: "Preview how given consumers would share the queues of a topic",
+    example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",
+    danger: None,
+    run: &Run::of(allocate),
+}];
+
+#[derive(Args)]
+struct AllocateMqArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The consumers, separated by ,
+    #[arg(short = 'i', long = "ipList")]
+    consumers: List,
+}
+
+async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
+    let mut consumers: Vec<String> = args.consumers.non_empty().map(str::to_owned).collect();
+    consumers.sort();
+    consumers.dedup();
+    if consumers.is_empty() {
+        return Err(Failure::Usage("--ipList names no consumer".to_owned()));
+    }
+    if consumers.len() > MAX_CONSUMERS {
+        return Err(Failure::Usage(format!(
+            "--ipList has {} consumers, {MAX_CONSUMERS} are the limit",
+            consumers.len()
+        )));
+    }
+    let route = cx.admin.topic_route(&args.topic).await?;
+    let mut result: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for consumer in &consumers {
+        let shared = Allocation::Average
+            .allocate(consumer, &route.readable, &consumers)
+            .map_err(|error| Failure::Usage(error.to_string()))?;
+        let queues = shared.iter().map(|queue| {
+            json!({ "brokerName": queue.broker_name, "queueId": queue.queue_id, "topic": queue.topic })
+        });
+        result.insert(consumer, queues.collect());
+    }
+    let json = json!({ "result": result });
+    let line = json.to_string();
+    Ok(Report::new(json).line(line))
+}

@@ -1,0 +1,461 @@
+//! Brokers and clusters: lists, runtime information, settings and permissions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_protocol::header::MINIMQ_VERSION;
+use serde_json::json;
+
+use crate::commands::minimq::status::{BROKER_COLUMNS, BROKER_SPARE};
+use crate::commands::shared::formats::key_lines;
+use crate::commands::shared::node_table;
+use crate::commands::shared::repeat::repeat;
+use crate::connection::context::{Context, Place};
+use crate::connection::target::Target;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::operations::order::warn_of_write_permission;
+use crate::operations::shorter_time;
+use crate::options::values::{refuse_without, rounds, seconds};
+use crate::output::columns::{Cell, Column, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::brokers::{first_rate, version};
+use crate::queries::cluster::ClusterState;
+use crate::queries::overview::{BrokerState, states_of};
+use crate::queries::pairs;
+use crate::queries::topics::TIME_KEYS;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "clusterList",
+        about: "List the brokers of all clusters with their rates and disk use",
+        example: "clusterList",
+        danger: None,
+        run: &Run::of(clusters),
+    },
+    CommandSpec {
+        name: "brokerStatus",
+        about: "Show the runtime statistics of a broker, or of each one in a cluster",
+        example: "brokerStatus -b 127.0.0.1:10911",
+        danger: None,
+        run: &Run::of(status),
+    },
+    CommandSpec {
+        name: "getBrokerConfig",
+        about: "Show the settings of a broker, or of each one in a cluster",
+        example: "getBrokerConfig -b 127.0.0.1:10911",
+        danger: None,
+        run: &Run::of(get_config),
+    },
+    CommandSpec {
+        name: "updateBrokerConfig",
+        about: "Change a setting of a running broker, or of a cluster's masters",
+        example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
+        danger: None,
+        run: &Run::of(update_config),
+    },
+    CommandSpec {
+        name: "wipeWritePerm",
+        about: "Keep producers away from a broker by making its routes read-only",
+        example: "wipeWritePerm -b broker-a",
+        danger: Some("keeps producers away from the broker"),
+        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, false).await),
+    },
+    CommandSpec {
+        name: "addWritePerm",
+        about: "Let producers use a broker again by making its routes writable",
+        example: "addWritePerm -b broker-a",
+        danger: None,
+        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, true).await),
+    },
+];
+
+#[derive(Args)]
+struct ClusterListArgs {
+    /// Totals of yesterday and today instead of rates
+    #[arg(short, long = "moreStats")]
+    more_stats: bool,
+    /// Repeats at this interval, such as 2s
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With --interval: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters and slaves of this cluster")))]
+pub(crate) struct MembersArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
+#[derive(Args)]
+pub(crate) struct UpdateBrokerConfigArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The key
+    #[arg(short, long)]
+    pub(crate) key: String,
+    /// Its new value
+    #[arg(short, long)]
+    pub(crate) value: String,
+    /// With -c: the slaves too
+    #[arg(short = 'a', long = "updateAllBroker", default_value = "false", action = Set)]
+    pub(crate) update_all_broker: bool,
+}
+
+#[derive(Args)]
+struct WritePermArgs {
+    /// The broker's name
+    #[arg(short, long = "brokerName")]
+    broker: String,
+}
+
+async fn clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
+    repeat(cx, args.interval, args.times, || cluster_table(cx, args)).await
+}
+
+/// A rate. The text adds the queue length and waiting time of its thread pool.
+fn load(broker: &BrokerState, key: &str, pool: &str) -> Cell {
+    let rate = broker
+        .figures
+        .as_ref()
+        .map_or(0.0, |table| first_rate(table, key));
+    let queue = |what: &str| broker.number(&format!("{pool}ThreadPoolQueue{what}"));
+    let (size, wait) = (queue("Size"), queue("HeadWaitTimeMills"));
+    shown(rate, format!("{rate:.2}({size},{wait}ms)"))
+}
+
+/// The number of messages between two readings of a counter.
+fn total(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
+    let at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
+    same(at(to) - at(from))
+}
+
+/// On a terminal, a broker has one lag: that behind its master.
+pub(crate) fn members_table(members: &[BrokerState]) -> Report {
+    if !dialect::is_plain() {
+        return Report::default().columns(members, BROKER_COLUMNS);
+    }
+    let mut columns = BROKER_COLUMNS.to_vec();
+    columns.retain(|(_, name, _)| *name != "dispatchBehindBytes");
+    Report::default().screen_columns(members, &columns, BROKER_SPARE)
+}
+
+/// Says that a broker has taken new values for its keys.
+pub(crate) fn updated_line(addr: &str) -> String {
+    if dialect::is_plain() {
+        format!("settings changed at {addr}")
+    } else {
+        format!("update broker config success, {addr}")
+    }
+}
+
+/// Says why a broker has reported no statistics.
+fn unreachable_line(BrokerState { place, figures, .. }: &BrokerState) -> Option<String> {
+    let error = figures.as_ref().err()?;
+    Some(format!(
+        "broker {} at {}: {error}",
+        place.broker, place.addr
+    ))
+}
+
+async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
+    // A terminal also shows the nodes that are down. Scripts get only the registered brokers, as from RocketMQ's tool.
+    if dialect::is_plain() && !args.more_stats {
+        let state = ClusterState::read(cx, args.cluster.as_deref()).await?;
+        let missing = state
+            .nodes()
+            .filter_map(|node| unreachable_line(&node.broker));
+        return Ok(node_table::text(&state).missing(missing));
+    }
+    let places = cx.places(args.cluster.as_deref()).await?;
+    let rows = states_of(cx, places).await;
+    let missing = rows.iter().filter_map(unreachable_line);
+    // The text shows either rates or totals. JSON always has both.
+    let more = args.more_stats;
+    let rates = |heading: &'static str| if more { "" } else { heading };
+    let totals = |heading: &'static str| if more { heading } else { "" };
+    let columns: &[Column<BrokerState>] = &[
+        ("#Cluster Name", "cluster", |one| same(&*one.place.cluster)),
+        ("#Broker Name", "broker", |one| {
+            same(&*one.place.broker).colour_row_if(one.figures.is_err(), Colour::Red)
+        }),
+        ("", "reached", |one| same(one.figures.is_ok())),
+        (rates("#BID"), "id", |one| same(one.place.id)),
+        (rates("#Addr"), "addr", |one| same(&*one.place.addr)),
+        (rates("#Version"), "version", |one| {
+            let both = one.figures.as_ref().map(version).unwrap_or_default();
+            shown(one.figure("brokerVersionDesc").unwrap_or_default(), both)
+        }),
+        ("", "minimqVersion", |one| same(one.figure(MINIMQ_VERSION))),
+        (rates("#InTPS(LOAD)"), "inTps", |one| {
+            load(one, "putTps", "send")
+        }),
+        (rates("#OutTPS(LOAD)"), "outTps", |one| {
+            load(one, "getTransferedTps", "pull")
+        }),
+        (rates("#PCWait(ms)"), "", |one| {
+            same(one.number("pageCacheLockTimeMills"))
+        }),
+        (rates("#Hour"), "", |one| {
+            let hours = match one.number("earliestMessageTimeStamp") {
+                ..=0 => 0.0,
+                earliest => (text::now_ms() - earliest) as f64 / 3_600_000.0,
+            };
+            same(format!("{hours:.2}"))
+        }),
+        (rates("#SPACE"), "diskRatio", |one| {
+            let ratio = one.figure("commitLogDiskRatio");
+            let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
+            shown(ratio, format!("{ratio:.4}"))
+        }),
+        (totals("#InTotalYest"), "inYesterday", |one| {
+            total(one, "Put", "YesterdayMorning", "TodayMorning")
+        }),
+        (totals("#OutTotalYest"), "outYesterday", |one| {
+            total(one, "Get", "YesterdayMorning", "TodayMorning")
+        }),
+        (totals("#InTotalToday"), "inToday", |one| {
+            total(one, "Put", "TodayMorning", "TodayNow")
+        }),
+        (totals("#OutTotalToday"), "outToday", |one| {
+            total(one, "Get", "TodayMorning", "TodayNow")
+        }),
+    ];
+    Ok(Report::default().columns(&rows, columns).missing(missing))
+}
+
+async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
+    let brokers = args.target.members(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.broker_runtime(addr))
+        .await?;
+    let (mut json, mut report) = (serde_json::Map::new(), Report::default());
+    let named = args.target.broker.is_none();
+    for (addr, table) in done {
+        report = report.lines(key_lines(&table).map(|line| {
+            if named {
+                format!("{addr:<24} {line}")
+            } else {
+                line
+            }
+        }));
+        json.insert(addr.to_owned(), json!(table));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
+    let brokers = args.target.members(cx).await?;
+    let places = match (
+        args.target.broker.as_deref(),
+        args.target.cluster.as_deref(),
+    ) {
+        (None, Some(cluster)) => cx.places(Some(cluster)).await?,
+        _ => Vec::new(),
+    };
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.broker_config(addr))
+        .await?;
+    Ok(config_report(done, &places).missing(missing))
+}
+
+/// The keys of each server, from its address and its properties. A title names the role of a server that is among `places`.
+pub(crate) fn config_report(configs: Vec<(&str, String)>, places: &[Place]) -> Report {
+    let (mut json, mut report) = (serde_json::Map::new(), Report::default());
+    for (addr, text) in configs {
+        let table = pairs(&text);
+        report = report
+            .line(format!("============{}============", title(addr, places)))
+            .lines(
+                table
+                    .iter()
+                    .map(|(key, value)| format!("{key:<50}=  {value}")),
+            );
+        json.insert(addr.to_owned(), json!(table));
+    }
+    report.with_json(json.into())
+}
+
+/// A title as in the stock tool. With `-c` it also tells the master of a slave.
+fn title(addr: &str, places: &[Place]) -> String {
+    let Some(own) = places.iter().find(|place| place.addr == addr) else {
+        return addr.to_owned();
+    };
+    if own.id == 0 {
+        return format!("Master: {addr}");
+    }
+    let master = |place: &&Place| place.broker == own.broker && place.id == 0;
+    let master = places
+        .iter()
+        .find(master)
+        .map_or("none", |place| &place.addr);
+    format!("My Master: {master}=====Slave: {addr}")
+}
+
+pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
+    let (key, value) = (&args.key, &args.value);
+    let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+
+    refuse_without(
+        args.update_all_broker && args.target.cluster.is_none(),
+        "--updateAllBroker",
+        "--clusterName",
+    )?;
+    let brokers = args.target.masters(cx).await?;
+    if key == "brokerPermission"
+        && let Ok(permission) = value.parse()
+    {
+        warn_of_write_permission(cx, &brokers, minimq_protocol::perm::is_writable(permission))
+            .await;
+    }
+    let is_time = TIME_KEYS.contains(&key.as_str());
+    if is_time {
+        shorter_time::confirm(cx, &brokers, |addr| {
+            cx.admin.preview_settings(addr, &settings)
+        })
+        .await?;
+    }
+    let is_one_member = args
+        .target
+        .broker
+        .as_ref()
+        .is_some_and(|broker| broker.contains(':'));
+    // A failover would undo a time that only the master has.
+    let members = if args.update_all_broker || is_time && !is_one_member {
+        cx.places(None).await?
+    } else {
+        Vec::new()
+    };
+    let update = |addr| cx.admin.update_broker_config(addr, &settings);
+    let (done, mut missing) = cx.each(&brokers, update).await?;
+    let mut addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    for slave in slaves_of(&addrs, &members) {
+        match update(slave).await {
+            Ok(()) => addrs.push(slave),
+            Err(error) => missing.push(cx.reach.describe(slave, &error.into())),
+        }
+    }
+    let lines = addrs.iter().map(|addr| updated_line(addr));
+    Ok(
+        Report::new(json!({ "key": key, "value": value, "brokers": addrs }))
+            .lines(lines)
+            .with_warnings(
+                addrs
+                    .iter()
+                    .filter_map(|addr| address_warning(addr, key, value)),
+            )
+            .missing(missing),
+    )
+}
+
+fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
+    let is_master = |member: &&Place| masters.contains(&member.addr.as_str());
+    let sets = Vec::from_iter(
+        members
+            .iter()
+            .filter(is_master)
+            .map(|master| &master.broker),
+    );
+    let slaves = members
+        .iter()
+        .filter(|member| !is_master(member) && sets.contains(&&member.broker));
+    slaves.map(|slave| slave.addr.as_str()).collect()
+}
+
+/// What follows if a change gives the broker at `addr` another address in routes.
+fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
+    let (host, port) = addr.rsplit_once(':')?;
+    let host = host.trim_matches(['[', ']']);
+    let undo = format!("To undo this: mqadmin broker alter {addr} --set {key}=");
+    match key {
+        "listenPort" if value != port => Some(format!(
+            "routes name port {value} at once, but the broker listens on its old port until it is restarted. Until then, clients \
+             reach it only if the new port is forwarded. {undo}{port}"
+        )),
+        "brokerIP1" if value != host => Some(format!(
+            "routes name {value} at once, so clients must be able to reach the broker there. {undo}{host}"
+        )),
+        _ => None,
+    }
+}
+
+/// The name of the set that `broker` stands for, which is a name or an address.
+async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
+    if !broker.contains(':') {
+        return Ok(broker.to_owned());
+    }
+    let places = cx.places(None).await?;
+    let found = places.into_iter().find(|place| place.addr == broker);
+    found.map(|place| place.broker).ok_or_else(|| {
+        Failure::NotFound(format!(
+            "no broker is registered at {broker}; `mqadmin cluster list` shows the brokers"
+        ))
+    })
+}
+
+async fn permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
+    let broker = &set_name(cx, &args.broker).await?;
+    if let Ok(addr) = cx.broker_addr(broker).await {
+        warn_of_write_permission(cx, &[addr], add).await;
+    }
+    let verb = if add { "add" } else { "wipe" };
+    let servers = cx.admin.name_servers();
+    let (done, missing) = cx
+        .each(&servers, |server| async move {
+            if add {
+                cx.admin.add_write_permission(server, broker).await
+            } else {
+                cx.admin.wipe_write_permission(server, broker).await
+            }
+        })
+        .await?;
+    if done.iter().all(|(_, topics)| *topics == 0) {
+        // No topic was changed. Check whether the broker exists.
+        cx.broker_addr(broker).await?;
+    }
+    if !add {
+        cx.reach.warn(format!(
+        "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a name server restarts. `mqadmin broker drain {broker}` lasts"
+    ));
+    }
+    let json: Vec<_> = done
+        .iter()
+        .map(|(server, topics)| json!({ "nameServer": server, "topics": topics }))
+        .collect();
+    let lines = done.iter().map(|(server, topics)| {
+        format!("{verb} write perm of broker[{broker}] in name server[{server}] OK, {topics}")
+    });
+    let missing = missing
+        .into_iter()
+        .map(|error| format!("{verb} write perm of broker[{broker}] Failed: {error}"));
+    Ok(Report::new(json.into()).lines(lines).missing(missing))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_a_cluster_say_who_is_master_and_whose_slave() {
+        let place = |id, addr: &str| Place {
+            cluster: "C".to_owned(),
+            broker: "broker-a".to_owned(),
+            id,
+            addr: addr.to_owned(),
+        };
+        let places = [place(0, "a:1"), place(1, "a:2")];
+        assert_eq!(title("a:1", &places), "Master: a:1");
+        assert_eq!(title("a:2", &places), "My Master: a:1=====Slave: a:2");
+        assert_eq!(title("a:1", &[]), "a:1");
+    }
+}

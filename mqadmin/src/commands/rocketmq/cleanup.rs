@@ -1,0 +1,79 @@
+//! Starts clean-ups at once that a broker does regularly.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::output::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "cleanExpiredCQ",
+        about: "Delete the files of queues whose messages have all expired; their offsets go on",
+        example: "cleanExpiredCQ -b 127.0.0.1:10911",
+        danger: None,
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredQueues).await),
+    },
+    CommandSpec {
+        name: "cleanUnusedTopic",
+        about: "Delete the consume queues of topics that a broker no longer has",
+        example: "cleanUnusedTopic -b 127.0.0.1:10911",
+        danger: Some("deletes the queues of topics that no broker has any more"),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::UnusedTopics).await),
+    },
+    CommandSpec {
+        name: "deleteExpiredCommitLog",
+        about: "Delete commit log files older than fileReservedTime now",
+        example: "deleteExpiredCommitLog -b 127.0.0.1:10911",
+        danger: Some("deletes commit-log files older than fileReservedTime now"),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredLog).await),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.long("cluster").help("All brokers of this cluster; without -b and -c: all clusters")))]
+struct CleanArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Copy)]
+enum Clean {
+    ExpiredQueues,
+    UnusedTopics,
+    ExpiredLog,
+}
+
+async fn clean(cx: &Context, args: &CleanArgs, what: Clean) -> Outcome {
+    let brokers = if args.target.is_given() {
+        args.target.members(cx).await?
+    } else {
+        let places = cx.members(None).await?.into_iter();
+        places.map(|place| place.addr).collect()
+    };
+    if brokers.is_empty() {
+        return Err(Failure::NotFound("no broker is registered".to_owned()));
+    }
+    let (done, missing) = cx
+        .each(&brokers, |addr| async move {
+            match what {
+                Clean::ExpiredQueues => cx.admin.clean_expired_queues(addr).await,
+                Clean::UnusedTopics => cx.admin.clean_unused_topics(addr).await,
+                Clean::ExpiredLog => cx.admin.delete_expired_commit_log(addr).await,
+            }
+        })
+        .await?;
+    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    let lines = addrs.iter().map(|addr| format!("success {addr}"));
+    Ok(Report::new(json!({ "brokers": addrs }))
+        .lines(lines)
+        .line(if missing.is_empty() {
+            "success"
+        } else {
+            "false"
+        })
+        .missing(missing))
+}

@@ -1,0 +1,107 @@
+//! Groups that receive single messages: the mode of stock consumers, and what waits and is in flight.
+
+use std::str::FromStr;
+
+use clap::Args;
+use minimq_protocol::body::ReceivedQueue;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::dialect;
+use crate::options::values::{WrongValue, refuse_without, within};
+use crate::output::columns::{Column, same, shown};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+use crate::connection::reachability::Needs;
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
+use crate::output::report::Report;
+use crate::output::text;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "setConsumeMode",
+    about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
+    example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
+    danger: None,
+    run: &Run::of(async |cx, args: &SetConsumeModeArgs| set_mode_at(cx, args, &args.target).await),
+}];
+
+#[derive(Args)]
+pub(crate) struct SetConsumeModeArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The topic
+    #[arg(short, long = "topicName")]
+    topic: String,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    /// pull, or pop to receive single messages
+    #[arg(short, long)]
+    mode: Mode,
+    /// A member also receives from the queues of so many others; 0: of all
+    #[arg(short = 'q', long = "popShareQueueNum", default_value = "0", value_parser = within(-1..=i32::MAX))]
+    pop_share_queue_num: i32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Pull,
+    Pop,
+}
+
+impl FromStr for Mode {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        match &*text.trim().to_uppercase() {
+            "PULL" => Ok(Self::Pull),
+            "POP" => Ok(Self::Pop),
+            other => Err(WrongValue(format!("is PULL or POP, not {other:?}"))),
+        }
+    }
+}
+
+pub(crate) async fn set_mode_at(
+    cx: &Context,
+    args: &SetConsumeModeArgs,
+    target: &Target,
+) -> Outcome {
+    let (topic, group, mode) = (&args.topic, &args.group, args.mode);
+    let shared = args.pop_share_queue_num;
+    refuse_without(
+        mode == Mode::Pull && shared != 0,
+        "--popShareQueueNum",
+        "--mode POP",
+    )?;
+    let (mode, share) = match mode {
+        Mode::Pop => ("POP", Some(shared.max(0))),
+        Mode::Pull => ("PULL", None),
+    };
+    let send = async |addr: &str| cx.admin.set_consume_mode(addr, group, topic, share).await;
+    let Applied {
+        brokers: done,
+        missing,
+    } = change_setting(cx, target, Needs::Master, Subject::Group(group), send).await?;
+    Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
+        .lines(done.iter().map(|addr| dialect::success("set consume mode", addr)))
+        .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
+        .missing(missing))
+}
+
+pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
+    ("#Topic", "topic", |one| same(&*one.queue.topic)),
+    ("#Broker Name", "broker", |one| {
+        same(&*one.queue.broker_name)
+    }),
+    ("#QID", "queueId", |one| same(one.queue.queue_id)),
+    ("#Waiting", "waiting", |one| same(one.waiting)),
+    ("#In Flight", "inFlight", |one| same(one.in_flight)),
+    ("#Oldest Offset", "oldestOffset", |one| {
+        same(one.oldest_offset)
+    }),
+    ("#Oldest Stored", "oldestStored", |one| {
+        shown(one.oldest_timestamp, text::time_or_na(one.oldest_timestamp))
+    }),
+];

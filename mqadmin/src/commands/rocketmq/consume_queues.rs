@@ -1,0 +1,89 @@
+//! Entries of consume queues.
+
+use clap::Args;
+use minimq_protocol::json::Flavour;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::{integer, within};
+use crate::output::report::Report;
+use crate::queries::body_text::json_of;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "queryCq",
+    about: "Show a consume queue's entries, which point into the commit log",
+    example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
+    danger: None,
+    run: &Run::of(entries),
+}];
+
+#[derive(Args)]
+struct QueryCqArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The queue
+    #[arg(short, long, value_parser = integer::<i32>)]
+    queue: i32,
+    /// The first entry
+    #[arg(short, long, value_parser = integer::<i64>)]
+    index: i64,
+    /// Entries
+    #[arg(short, long, default_value = "10", value_parser = within::<i32>(1..=i32::MAX))]
+    count: i32,
+    /// The broker, name or host:port
+    #[arg(short, long)]
+    broker: Option<String>,
+    /// A group whose filter is tried
+    #[arg(short = 'g', long)]
+    consumer: Option<String>,
+}
+
+async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
+    let topic = &args.topic;
+    let (index, count) = (args.index, args.count);
+    let addr = match args.broker.as_deref() {
+        Some(broker) => cx.broker_addr(broker).await?,
+        None => {
+            let brokers = cx.admin.brokers_of(topic).await?;
+            let first = brokers.into_iter().next().map(|(_, addr)| addr);
+            first.ok_or_else(|| Failure::NotFound(format!("topic {topic} has no broker")))?
+        }
+    };
+    let group = args.consumer.as_deref();
+    let found = cx
+        .admin
+        .consume_queue(&addr, (topic, args.queue), index, count, group)
+        .await?;
+    let rule = "=".repeat(38);
+    let mut report = Report::new(json_of(&found));
+    if let Some(subscription) = &found.subscription_data {
+        let text = String::from_utf8_lossy(&subscription.to_json(Flavour::Standard)).into_owned();
+        report = report.line("Subscription data: ").line(text).line(&*rule);
+    }
+    // Brokers send this word for a group without an SQL filter.
+    if let Some(filter) = found.filter_data.as_deref().filter(|text| *text != "null") {
+        report = report.line("Filter data: ").paragraph(filter).line(&*rule);
+    }
+    report = report.line("Queue data: ").line(format!(
+        "max: {}, min: {}",
+        found.max_queue_index, found.min_queue_index
+    ));
+    for (at, entry) in found.queue_data.iter().flatten().enumerate() {
+        report = report
+            .line(&*rule)
+            .line(format!("idx: {}", index + at as i64))
+            .line(format!(
+                "ConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', eval={}, msg='{}'}}",
+                entry.physic_offset,
+                entry.physic_size,
+                entry.tags_code,
+                entry.extend_data_json.as_deref().unwrap_or_default(),
+                entry.bit_map.as_deref().unwrap_or_default(),
+                entry.eval,
+                entry.msg.as_deref().unwrap_or_default()
+            ));
+    }
+    Ok(report.line(rule))
+}

@@ -1,0 +1,293 @@
+//! `electMaster`: a slave takes the place of its master. The slave itself does that, or the name servers, if they elect the
+//! masters of its set (`enableControllerMode`). `cleanBrokerMetadata`: the name servers forget a broker of such a set.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use minimq_client::admin::ElectedMaster;
+use minimq_common::properties_file::PropertiesFile;
+use minimq_protocol::body::ReplicasInfo;
+use serde_json::json;
+
+use super::missing_users::UsersOfSet;
+use crate::connection::context::{Context, Place};
+use crate::failure::Failure;
+use crate::options::values::refuse_without;
+use crate::output::report::Report;
+use crate::queries::brokers::number;
+use crate::queries::replication::leader;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "electMaster",
+        about: "Promote a slave to master",
+        example: "electMaster -b broker-a",
+        danger: Some("changes which broker takes the messages"),
+        run: &Run::of(elect),
+    },
+    CommandSpec {
+        name: "cleanBrokerMetadata",
+        about: "Remove a broker that is gone from a set whose master is elected",
+        example: "cleanBrokerMetadata --brokerName broker-a -b 2",
+        danger: Some("removes a broker from its set"),
+        run: &Run::of(remove),
+    },
+];
+
+#[derive(Args)]
+pub(crate) struct ElectMasterArgs {
+    /// The slave's host:port, or a broker's name to choose its most up-to-date slave
+    #[arg(short, long = "brokerAddr", alias = "brokerId")]
+    broker: String,
+    /// Promotes the slave even if it lacks messages, or its master runs and does not hand over
+    #[arg(long)]
+    force: bool,
+    /// A set whose master is elected; -b is then a brokerId, as in RocketMQ 5
+    #[arg(long = "brokerName", alias = "bn")]
+    set: Option<String>,
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// Checks that the set is in this cluster
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct CleanBrokerMetadataArgs {
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// The broker's set
+    #[arg(long = "brokerName", alias = "bn")]
+    broker: String,
+    /// The broker's brokerId, as `broker elections` shows it
+    #[arg(short, long = "brokerControllerIdsToClean", value_parser = broker_id)]
+    broker_id: i64,
+    /// Checks that the set is in this cluster
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    /// Refused: stop the broker first
+    #[arg(short = 'l', long = "cleanLivingBroker")]
+    clean_living_broker: bool,
+}
+
+async fn remove(cx: &Context, args: &CleanBrokerMetadataArgs) -> Outcome {
+    let (name, id) = (&args.broker, args.broker_id);
+    if args.clean_living_broker {
+        return Err(Failure::Usage(
+            "a running broker would join its set again: stop it, and leave out --cleanLivingBroker"
+                .to_owned(),
+        ));
+    }
+    check_cluster(cx, args.cluster.as_deref(), name).await?;
+    let leader = leader(cx, args.controllers.as_deref()).await?;
+    cx.admin.remove_member(&leader, name, id).await?;
+    let report = Report::new(json!({"brokerName": name, "brokerId": id}));
+    Ok(report.line(format!(
+        "The broker with brokerId={id} is removed from {name}."
+    )))
+}
+
+fn broker_id(text: &str) -> Result<i64, String> {
+    text.trim()
+        .parse()
+        .map_err(|_| format!("-b: expected one brokerId, not `{text}`"))
+}
+
+/// Names of sets are unique among clusters, so `-c` only guards against a mix-up.
+async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result<(), Failure> {
+    let Some(cluster) = cluster else {
+        return Ok(());
+    };
+    let info = cx.topology().await?.info;
+    if info
+        .cluster_addr_table
+        .get(cluster)
+        .into_iter()
+        .flatten()
+        .any(|name| name == set)
+    {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!(
+        "cluster {cluster} has no broker {set}; `mqadmin cluster list` shows the brokers"
+    )))
+}
+
+/// The address or name that `-b` stands for. The tool of RocketMQ 5 gives a set and a brokerId.
+async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
+    let Some(set) = &args.set else {
+        refuse_without(args.cluster.is_some(), "--clusterName", "--brokerName")?;
+        return Ok(args.broker.clone());
+    };
+    let id = broker_id(&args.broker).map_err(Failure::Usage)?;
+    check_cluster(cx, args.cluster.as_deref(), set).await?;
+    let leader = leader(cx, args.controllers.as_deref()).await?;
+    let mut sets = cx
+        .admin
+        .in_sync_sets(&leader, std::slice::from_ref(set))
+        .await?;
+    let replicas = sets.replicas_info_table.remove(set).unwrap_or_default();
+    let mut members = replicas
+        .in_sync_replicas
+        .into_iter()
+        .chain(replicas.not_in_sync_replicas);
+    members
+        .find(|member| member.broker_id == id)
+        .map(|member| member.broker_address)
+        .ok_or_else(|| {
+            Failure::NotFound(format!(
+                "{set} has no brokerId {id}; `mqadmin broker elections` shows the members"
+            ))
+        })
+}
+
+/// A new master takes messages after that at the latest.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
+    let broker = &*candidate(cx, args).await?;
+    let users = UsersOfSet::read(cx, broker).await;
+    // Name servers that elect no masters know none.
+    let leader = match leader(cx, args.controllers.as_deref()).await {
+        Err(failure) if args.controllers.is_some() => return Err(failure),
+        answer => answer.ok(),
+    };
+    if let Some(leader) = leader {
+        let sets = cx
+            .admin
+            .in_sync_sets(&leader, &[])
+            .await?
+            .replicas_info_table;
+        let id = |set: &ReplicasInfo| {
+            let mut members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
+            members
+                .find(|member| member.broker_address == broker)
+                .map(|member| member.broker_id)
+        };
+        let found = sets.iter().map(|(name, set)| (name, id(set), set));
+        if let Some((name, id, before)) = found
+            .into_iter()
+            .find(|(name, id, _)| *name == broker || id.is_some())
+        {
+            cx.admin.elect_member(&leader, name, id, args.force).await?;
+            if cx.dry_run {
+                return Ok(Report::default().with_warnings(users.warning(broker)));
+            }
+            let by_force = id.is_some() && args.force;
+            let (addr, elected) = elected(cx, &leader, (name, before), by_force).await?;
+            return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
+        }
+    }
+    let addr = match broker.contains(':') {
+        true => broker.to_owned(),
+        false => longest(cx, broker).await?,
+    };
+    let elected = cx.admin.elect_master(&addr, args.force).await?;
+    let before = match &elected.old_master {
+        None => None,
+        Some(old) if elected.handed_over => Some(format!(
+            "{old}, master before, has handed over and becomes its slave."
+        )),
+        Some(old) => Some(format!(
+            "{old}, master before, becomes its slave when it comes back. If it is RocketMQ, do not start it as a master again."
+        )),
+    };
+    Ok(report(&addr, &elected)
+        .lines(before)
+        .with_warnings(users.warning(&addr)))
+}
+
+fn report(addr: &str, elected: &ElectedMaster) -> Report {
+    let report = Report::new(json!({
+        "master": addr, "brokerRole": elected.broker_role, "logEnd": elected.log_end, "oldMaster": elected.old_master,
+        "handedOver": elected.handed_over,
+    }));
+    report.line(format!(
+        "{addr} is master ({}). Its log goes on at {}.",
+        elected.broker_role, elected.log_end
+    ))
+}
+
+/// Waits until the broker that the name servers elect in the place of `before` is master. Returns its address too.
+async fn elected(
+    cx: &Context,
+    leader: &str,
+    (name, before): (&str, &ReplicasInfo),
+    by_force: bool,
+) -> Result<(String, ElectedMaster), Failure> {
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let Ok(mut sets) = cx.admin.in_sync_sets(leader, &[name.to_owned()]).await else {
+            continue;
+        };
+        let now = sets.replicas_info_table.remove(name).unwrap_or_default();
+        let Some(addr) = now
+            .master_address
+            .filter(|_| now.master_epoch > before.master_epoch)
+        else {
+            continue;
+        };
+        let Ok(table) = cx.admin.broker_runtime(&addr).await else {
+            continue;
+        };
+        if table
+            .get("brokerActive")
+            .is_none_or(|active| active != "true")
+        {
+            continue;
+        }
+        let config = cx.admin.broker_config(&addr).await?;
+        let config = PropertiesFile::parse(config.as_bytes()).unwrap_or_default();
+        let is_there = |id| {
+            before
+                .in_sync_replicas
+                .iter()
+                .any(|one| Some(one.broker_id) == id && one.alive)
+        };
+        let elected = ElectedMaster {
+            broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
+            log_end: number(&table, "commitLogMaxOffset"),
+            old_master: before.master_address.clone(),
+            handed_over: is_there(before.master_broker_id) && !by_force,
+        };
+        return Ok((addr, elected));
+    }
+    Err(Failure::Refused(format!(
+        "no other broker is master of {name} after {PATIENCE:?}; see mqadmin broker elections -b {name}, and the log of the name \
+         server {leader}"
+    )))
+}
+
+/// The slave of a broker with the most of what was acknowledged: a log that ends later may end with what its master lost.
+async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
+    let places = cx.places(None).await?;
+    if places.iter().all(|place| place.broker != broker) {
+        return Err(Failure::NotFound(format!(
+            "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
+        )));
+    }
+    let slaves: Vec<Place> = places
+        .into_iter()
+        .filter(|place| place.broker == broker && place.id != 0)
+        .collect();
+    let tables = cx
+        .all(&slaves, |place| cx.admin.broker_runtime(&place.addr))
+        .await;
+    let ends = slaves.iter().zip(tables).filter_map(|(place, table)| {
+        let figure = |key| table.as_ref().ok().map(|table| number(table, key));
+        Some((
+            (figure("commitLogEpoch")?, figure("commitLogMaxOffset")?),
+            place,
+        ))
+    });
+    let longest = ends.max_by_key(|(end, _)| *end);
+    longest.map(|(_, place)| place.addr.clone()).ok_or_else(|| {
+        Failure::NotFound(format!(
+            "broker {broker} has no slave that answers (`mqadmin cluster list` shows who is there)"
+        ))
+    })
+}

@@ -1,0 +1,347 @@
+//! Exports topics, groups, settings and metrics of a cluster to JSON files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_common::acl::internal::is_topic_of_group;
+use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::{name, version};
+use serde_json::{Map, Value, json};
+
+use crate::connection::context::{Context, Place};
+use crate::connection::target::Target;
+use crate::failure::cannot;
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::body_text::json_of;
+use crate::queries::brokers::{config, first_rate, number};
+use crate::queries::topics::has_priorities;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// The default folder, as in the stock tool.
+const FOLDER: &str = "/tmp/rocketmq/export";
+/// Settings that `exportConfigs` includes.
+const KEPT: &[&str] = &[
+    "brokerClusterName",
+    "brokerId",
+    "brokerName",
+    "brokerRole",
+    "fileReservedTime",
+    "filterServerNums",
+    "flushDiskType",
+    "maxMessageSize",
+    "messageDelayLevel",
+    "msgTraceTopicName",
+    "slaveReadEnable",
+    "traceOn",
+    "traceTopicEnable",
+    "useTLS",
+    "autoCreateTopicEnable",
+    "autoCreateSubscriptionGroup",
+];
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "exportMetadata",
+        about: "Write the settings of topics and consumer groups to a JSON file",
+        example: "exportMetadata -c DefaultCluster -f ./export",
+        danger: None,
+        run: &Run::of(metadata),
+    },
+    CommandSpec {
+        name: "exportConfigs",
+        about: "Write the main settings of a cluster's masters to a JSON file",
+        example: "exportConfigs -c DefaultCluster -f ./export",
+        danger: None,
+        run: &Run::of(configs),
+    },
+    CommandSpec {
+        name: "exportMetrics",
+        about: "Write a cluster's rates, disk use and versions to a JSON file",
+        example: "exportMetrics -c DefaultCluster -f ./export",
+        danger: None,
+        run: &Run::of(metrics),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; queue numbers are added up")))]
+struct ExportMetadataArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The folder to write to
+    #[arg(short, long = "filePath", default_value = FOLDER)]
+    folder: String,
+    /// Topics only
+    #[arg(short, long)]
+    topic: bool,
+    /// Groups only
+    #[arg(short = 'g', long = "subscriptionGroup", conflicts_with = "topic")]
+    subscription_group: bool,
+    /// With retry and dead-letter topics
+    #[arg(short, long = "specialTopic", conflicts_with = "subscription_group")]
+    special_topic: bool,
+}
+
+#[derive(Args)]
+struct ExportClusterArgs {
+    /// The cluster
+    #[arg(short, long = "clusterName")]
+    cluster: String,
+    /// The folder to write to
+    #[arg(short, long = "filePath", default_value = FOLDER)]
+    folder: String,
+}
+
+/// Writes the whole file or nothing, and reports it.
+fn write(cx: &Context, folder: &str, file: &str, value: Value, missing: Vec<String>) -> Outcome {
+    let folder = Path::new(folder);
+    let path: PathBuf = folder.join(file);
+    let shown = path.display();
+    if cx.dry_run {
+        return Ok(Report::done(format!("would write {shown}")).missing(missing));
+    }
+    std::fs::create_dir_all(folder).map_err(cannot("make", folder.display()))?;
+    let mut text = serde_json::to_string_pretty(&value).unwrap_or_default();
+    text.push('\n');
+    let unfinished = folder.join(format!("{file}.tmp"));
+    std::fs::write(&unfinished, text)
+        .and_then(|()| std::fs::rename(&unfinished, &path))
+        .map_err(cannot("write", &shown))?;
+    let line = format!("export {shown} success");
+    Ok(
+        Report::new(json!({ "file": path.to_string_lossy(), "content": value }))
+            .line(line)
+            .missing(missing),
+    )
+}
+
+fn is_wanted(topic: &str, system: &BTreeSet<String>, special: bool) -> bool {
+    !system.contains(topic)
+        && !name::is_system_topic(topic)
+        && (special || !is_topic_of_group(topic))
+}
+
+async fn topics_at(
+    cx: &Context,
+    addr: &str,
+    special: bool,
+) -> Result<BTreeMap<String, FullTopic>, Error> {
+    let system = cx.admin.system_topics_of_broker(addr).await?;
+    let system: BTreeSet<String> = system.into_iter().collect();
+    let mut topics = cx.admin.full_topics(addr).await?.topic_config_table;
+    topics.retain(|topic, _| is_wanted(topic, &system, special));
+    Ok(topics)
+}
+
+async fn groups_at(cx: &Context, addr: &str) -> Result<BTreeMap<String, FullGroup>, Error> {
+    let mut groups = cx.admin.full_groups(addr).await?.subscription_group_table;
+    groups.retain(|group, _| !name::is_system_group(group));
+    Ok(groups)
+}
+
+async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
+    let (only_topics, only_groups) = (args.topic, args.subscription_group);
+    let brokers = args.target.masters(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| async move {
+            let topics = match only_groups {
+                true => BTreeMap::new(),
+                false => topics_at(cx, addr, args.special_topic).await?,
+            };
+            let groups = match only_topics {
+                true => BTreeMap::new(),
+                false => groups_at(cx, addr).await?,
+            };
+            Ok((topics, groups))
+        })
+        .await?;
+    let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
+    let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
+    for (_, (some_topics, some_groups)) in done {
+        for (name, one) in some_topics {
+            match topics.get_mut(&name) {
+                Some(first) if has_priorities(first) => {}
+                Some(sum) => {
+                    let sum = Arc::make_mut(&mut sum.base);
+                    sum.read_queue_nums += one.read_queue_nums;
+                    sum.write_queue_nums += one.write_queue_nums;
+                }
+                None => {
+                    topics.insert(name, one);
+                }
+            }
+        }
+        for (name, one) in some_groups {
+            match groups.get_mut(&name) {
+                Some(sum) => Arc::make_mut(&mut sum.base).retry_queue_nums += one.retry_queue_nums,
+                None => {
+                    groups.insert(name, one);
+                }
+            }
+        }
+    }
+    let topics = json_of(&topics);
+    let groups = json_of(&groups);
+    let time = text::now_ms();
+    let (file, value) = match (only_topics, only_groups) {
+        (true, _) => (
+            "topic.json",
+            json!({ "exportTime": time, "topicConfigTable": topics }),
+        ),
+        (false, true) => (
+            "subscriptionGroup.json",
+            json!({ "exportTime": time, "subscriptionGroupTable": groups }),
+        ),
+        (false, false) => (
+            "metadata.json",
+            json!({ "exportTime": time, "topicConfigTable": topics, "subscriptionGroupTable": groups }),
+        ),
+    };
+    write(cx, &args.folder, file, value, missing)
+}
+
+async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+    let cluster = Some(args.cluster.as_str());
+    let masters = cx.masters(cluster).await?;
+    let mut slaves = cx.places(cluster).await?;
+    slaves.retain(|place| place.id != 0);
+    let (configs, missing) = cx
+        .each_place(&masters, |place| config(cx, &place.addr))
+        .await;
+    let mut brokers = Map::new();
+    for (place, mut settings) in configs {
+        settings.retain(|key, _| KEPT.contains(&key.as_str()));
+        brokers.insert(place.broker.clone(), json!(settings));
+    }
+    let value = json!({
+        "brokerConfigs": brokers,
+        "clusterScale": {
+            "namesrvSize": cx.admin.name_servers().len(),
+            "masterBrokerSize": masters.len(),
+            "slaveBrokerSize": slaves.len(),
+        },
+    });
+    write(cx, &args.folder, "configs.json", value, missing)
+}
+
+/// Sums over all brokers, by their name in the file.
+#[derive(Default)]
+struct Totals {
+    tps: BTreeMap<&'static str, f64>,
+    day: BTreeMap<&'static str, i64>,
+}
+
+/// The metrics of one broker. The second value is its part of the totals.
+async fn metrics_of(cx: &Context, place: &Place) -> Result<(Value, Totals), Error> {
+    let admin = &cx.admin;
+    let addr = place.addr.as_str();
+    let runtime = admin.broker_runtime(addr).await?;
+    let config = config(cx, addr).await?;
+    let groups = groups_at(cx, addr).await?;
+    let topics = topics_at(cx, addr, false).await?;
+    let rate = |topic: &'static str| async move {
+        // If nothing was sent to a topic, it has no statistics.
+        admin.broker_stats(addr, "TOPIC_PUT_NUMS", topic).await.ok()
+    };
+    let half = rate("RMQ_SYS_TRANS_HALF_TOPIC").await;
+    let delayed = rate("SCHEDULE_TOPIC_XXXX").await;
+    let names: Vec<&String> = groups.keys().collect();
+    let members = cx
+        .all(&names, |group| {
+            admin.consumer_connections(group, Some(addr))
+        })
+        .await;
+    let clients: BTreeSet<String> = members
+        .into_iter()
+        .filter_map(Result::ok)
+        .flat_map(|members| members.connection_set)
+        .map(|c| {
+            format!(
+                "{}%{}",
+                c.language.unwrap_or_default(),
+                version::name(c.version)
+            )
+        })
+        .collect();
+    let day = |kind: &str| {
+        number(&runtime, &format!("msg{kind}TotalTodayMorning"))
+            - number(&runtime, &format!("msg{kind}TotalYesterdayMorning"))
+    };
+    let tps = BTreeMap::from([
+        ("normalInTps", first_rate(&runtime, "putTps")),
+        ("normalOutTps", first_rate(&runtime, "getTransferedTps")),
+        ("transInTps", half.map_or(0.0, |data| data.stats_minute.tps)),
+        (
+            "scheduleInTps",
+            delayed.map_or(0.0, |data| data.stats_minute.tps),
+        ),
+    ]);
+    let days = BTreeMap::from([
+        ("normalOneDayInNum", day("Put")),
+        ("normalOneDayOutNum", day("Get")),
+        (
+            "transOneDayInNum",
+            half.map_or(0, |data| data.stats_day.sum),
+        ),
+        (
+            "scheduleOneDayInNum",
+            delayed.map_or(0, |data| data.stats_day.sum),
+        ),
+    ]);
+    let value = json!({
+        "runtimeEnv": {
+            "cpuNum": config.get("clientCallbackExecutorThreads"),
+            "totalMemKBytes": runtime.get("totalMemKBytes"),
+        },
+        "runtimeQuota": {
+            "diskRatio": {
+                "commitLogDiskRatio": runtime.get("commitLogDiskRatio"),
+                "consumeQueueDiskRatio": runtime.get("consumeQueueDiskRatio"),
+            },
+            "tps": tps,
+            "oneDayNum": days,
+            "messageAverageSize": runtime.get("putMessageAverageSize"),
+            "topicSize": topics.len(),
+            "groupSize": groups.len(),
+        },
+        "runtimeVersion": {
+            "rocketmqVersion": version::name(version::CURRENT),
+            "brokerVersion": runtime.get("brokerVersionDesc"),
+            "clientInfo": clients,
+        },
+    });
+    Ok((value, Totals { tps, day: days }))
+}
+
+async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+    let masters = cx.masters(Some(args.cluster.as_str())).await?;
+    let (answers, missing) = cx.each_place(&masters, |place| metrics_of(cx, place)).await;
+    let (mut report, mut totals) = (Map::new(), Totals::default());
+    for (place, (value, own)) in answers {
+        for (key, value) in own.tps {
+            *totals.tps.entry(total_name(key)).or_default() += value;
+        }
+        for (key, value) in own.day {
+            *totals.day.entry(key).or_default() += value;
+        }
+        report.insert(place.broker.clone(), value);
+    }
+    let value = json!({
+        "evaluateReport": report,
+        "totalData": { "totalTps": totals.tps, "totalOneDayNum": totals.day },
+    });
+    write(cx, &args.folder, "metrics.json", value, missing)
+}
+
+fn total_name(key: &str) -> &'static str {
+    match key {
+        "normalInTps" => "totalNormalInTps",
+        "normalOutTps" => "totalNormalOutTps",
+        "transInTps" => "totalTransInTps",
+        _ => "totalScheduleInTps",
+    }
+}

@@ -1,0 +1,158 @@
+//! Settings of consumer groups.
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_protocol::body::FullGroup;
+
+use serde_json::json;
+
+use super::topics::deletion_lines;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::operations::groups::{GroupUpdate, delete_group};
+use crate::output::report::Report;
+use crate::queries::body_text::json_of;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "updateSubGroup",
+        about: "Create a consumer group, or change its retry limit and other settings",
+        example: "updateSubGroup -c DefaultCluster -g billing -r 3",
+        danger: None,
+        run: &Run::of(update),
+    },
+    CommandSpec {
+        name: "deleteSubGroup",
+        about: "Remove a consumer group; with -c also its retry and dead-letter topics",
+        example: "deleteSubGroup -c DefaultCluster -g billing",
+        danger: Some("deletes the consumer group"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "getConsumerConfig",
+        about: "Show the settings of a consumer group on each master",
+        example: "getConsumerConfig -g billing",
+        danger: None,
+        run: &Run::of(config),
+    },
+];
+
+#[derive(Args)]
+struct UpdateSubGroupArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    #[command(flatten)]
+    update: GroupUpdate<'static>,
+}
+
+#[derive(Args)]
+struct DeleteSubGroupArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    /// Delete its offsets too
+    #[arg(short, long = "removeOffset", default_value = "false", action = Set)]
+    remove_offset: bool,
+}
+
+#[derive(Args)]
+struct GetConsumerConfigArgs {
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+}
+
+fn describe(group: &FullGroup) -> String {
+    let extras = json_of(&group.extras);
+    let extras = extras.as_object().into_iter().flatten();
+    let extras: String = extras
+        .map(|(key, value)| format!(", {key}={value}"))
+        .collect();
+    format!(
+        "SubscriptionGroupConfig [groupName={}, consumeEnable={}, consumeFromMinEnable={}, consumeBroadcastEnable={}, retryQueueNums={}, retryMaxTimes={}, brokerId={}, whichBrokerWhenConsumeSlowly={}, notifyConsumerIdsChangedEnable={}{extras}]",
+        group.group_name,
+        group.consume_enable,
+        group.consume_from_min_enable,
+        group.consume_broadcast_enable,
+        group.retry_queue_nums,
+        group.retry_max_times,
+        group.broker_id,
+        group.which_broker_when_consume_slowly,
+        group.notify_consumer_ids_changed_enable
+    )
+}
+
+async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
+    let update = GroupUpdate {
+        name: &args.group,
+        ..args.update.clone()
+    };
+    let done = update.run(cx, &args.target).await?;
+    let lines = done
+        .brokers
+        .iter()
+        .map(|addr| format!("create subscription group to {addr} success."));
+    Ok(
+        Report::new(json!({ "group": args.group, "brokers": done.brokers }))
+            .lines(lines)
+            .lines(done.last.as_ref().map(describe))
+            .missing(done.missing),
+    )
+}
+
+async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
+    let group = &args.group;
+    let done = delete_group(cx, &args.target, group, args.remove_offset).await?;
+    let place = args
+        .target
+        .cluster
+        .as_ref()
+        .map(|cluster| format!(" in cluster [{cluster}]"))
+        .unwrap_or_default();
+    let lines = done.brokers.iter().map(|addr| {
+        format!("delete subscription group [{group}] from broker [{addr}]{place} success.")
+    });
+    let topics = Vec::from_iter(done.topics.iter().map(|deleted| &deleted.topic));
+    Ok(
+        Report::new(json!({ "group": group, "brokers": done.brokers, "topics": topics }))
+            .lines(lines)
+            .lines(done.topics.iter().flat_map(deletion_lines))
+            .with_warnings(done.warning)
+            .missing(done.missing),
+    )
+}
+
+async fn config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
+    let group = &args.group;
+    let places = cx.masters(None).await?;
+    let (answers, missing) = cx
+        .each_place(&places, |place| cx.admin.full_group(&place.addr, group))
+        .await;
+    let (mut json, mut report) = (Vec::new(), Report::default().missing(missing));
+    for (place, found) in answers {
+        let Some(found) = found else { continue };
+        let value = json_of(&found);
+        let rule = "=".repeat(29);
+        report = report.line(format!("{rule}{}:{}{rule}", place.cluster, place.broker));
+        for (key, value) in value.as_object().into_iter().flatten() {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            report = report.line(format!("{key:<40}=  {text}"));
+        }
+        json.push(json!({ "cluster": place.cluster, "broker": place.broker, "config": value }));
+    }
+    if json.is_empty() && report.not_done().is_empty() {
+        return Err(Failure::NotFound(format!(
+            "no broker knows consumer group {group}"
+        )));
+    }
+    Ok(report.with_json(json.into()))
+}

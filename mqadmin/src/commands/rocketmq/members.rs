@@ -1,0 +1,390 @@
+//! Members of groups: their connections, and what consumers report about themselves.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_protocol::body::{Connection, ConsumerRunningInfo, FullConsumerConnection};
+use minimq_protocol::name;
+use serde_json::json;
+
+use crate::commands::shared::formats::key_lines;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::columns::{Cell, same};
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::body_text::json_of;
+use crate::queries::members::all_connections;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "consumerConnection",
+        about: "List the connected members of a consumer group and its subscriptions",
+        example: "consumerConnection -g billing",
+        danger: None,
+        run: &Run::of(connections),
+    },
+    CommandSpec {
+        name: "producerConnection",
+        about: "List the connected members of a producer group",
+        example: "producerConnection -g shop -t Orders",
+        danger: None,
+        run: &Run::of(producer_connections),
+    },
+    CommandSpec {
+        name: "producer",
+        about: "List all producers that are connected to a broker",
+        example: "producer -b 127.0.0.1:10911",
+        danger: None,
+        run: &Run::of(producers),
+    },
+    CommandSpec {
+        name: "consumerStatus",
+        about: "Ask a group's consumers for their state, and report inconsistencies",
+        example: "consumerStatus -g billing -i 127.0.0.1@4711",
+        danger: None,
+        run: &Run::of(status),
+    },
+];
+
+#[derive(Args)]
+struct ConsumerConnectionArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The broker to ask, host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: Option<String>,
+}
+
+#[derive(Args)]
+struct ProducerConnectionArgs {
+    /// The producer group
+    #[arg(short, long = "producerGroup")]
+    group: String,
+    /// A topic it sends to
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct ProducerArgs {
+    /// The broker, host:port
+    #[arg(short, long)]
+    broker: String,
+}
+
+#[derive(Args)]
+struct ConsumerStatusArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// One member
+    #[arg(short = 'i', long = "clientId")]
+    client_id: Option<String>,
+    /// The broker to ask for the members
+    #[arg(short, long = "brokerAddr", conflicts_with = "client_id")]
+    broker: Option<String>,
+    /// With the stacks of its threads
+    #[arg(short = 's', long)]
+    jstack: bool,
+}
+
+fn language(connection: &Connection) -> String {
+    connection.language.clone().unwrap_or_default()
+}
+
+async fn connections_of(
+    cx: &Context,
+    broker: Option<&str>,
+    group: &str,
+) -> Result<FullConsumerConnection, Failure> {
+    if broker.is_none() {
+        cx.expect_sets_of(&name::retry_topic(group)).await?;
+    }
+    all_connections(cx, group, broker).await
+}
+
+async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
+    let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
+    let members = found.connection_set.iter();
+    let members: Vec<_> = members.map(|c| (c, found.extras.of(c))).collect();
+    let shown = |value: Option<String>| value.unwrap_or_default();
+    Ok(Report::new(json_of(&found))
+        .text_columns(
+            &members,
+            &[
+                ("#ClientId", |(c, _)| same(&*c.client_id)),
+                ("#ClientAddr", |(c, _)| same(&*c.client_addr)),
+                ("#Language", |(c, _)| same(language(c))),
+                ("#Version", |(_, version)| same(&**version)),
+            ],
+        )
+        .line("")
+        .line("Below is subscription:")
+        .text_columns(
+            found.subscription_table.values(),
+            &[
+                ("#Topic", |s| same(&*s.topic)),
+                ("#SubExpression", |s| same(&*s.sub_string)),
+            ],
+        )
+        .line("")
+        .line(format!(
+            "ConsumeType: {}",
+            shown(found.consume_type.map(|t| t.to_string()))
+        ))
+        .line(format!(
+            "MessageModel: {}",
+            shown(found.message_model.map(|m| m.to_string()))
+        ))
+        .line(format!(
+            "ConsumeFromWhere: {}",
+            shown(found.consume_from_where.map(|w| w.to_string()))
+        )))
+}
+
+async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
+    let found = cx.admin.full_producer_connections(group, topic).await?;
+    let lines = found.connection_set.iter().enumerate().map(|(at, c)| {
+        format!(
+            "{:04}  {:<32}  {:<22}  {:<8}  {}",
+            at + 1,
+            c.client_id,
+            c.client_addr,
+            language(c),
+            found.extras.of(c)
+        )
+    });
+    Ok(Report::new(json_of(&found)).lines(lines))
+}
+
+async fn producers(cx: &Context, args: &ProducerArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
+    let found = cx.admin.producers(&addr).await?;
+    let mut lines = Vec::new();
+    if found.data.is_empty() {
+        lines.push(format!("no producer is connected to {addr}"));
+    }
+    for (group, members) in &found.data {
+        if members.is_empty() {
+            lines.push(format!("producer group ({group}) instances are empty"));
+        }
+        lines.extend(members.iter().map(|m| {
+            format!(
+                "producer group ({group}) instance : clientId={},remoteIP={}, language={}, version={}, lastUpdateTimestamp={}",
+                m.client_id,
+                m.remote_ip,
+                m.language.as_deref().unwrap_or_default(),
+                m.version,
+                m.last_update_timestamp
+            )
+        }));
+    }
+    Ok(Report::new(json_of(&found)).lines(lines))
+}
+
+/// A queue with messages counts as blocked after this time without consumption, ms.
+const BLOCKED_MS: i64 = 60_000;
+
+async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
+    let group = &args.group;
+    let ids = match args.client_id.as_deref() {
+        Some(id) => vec![id.to_owned()],
+        None => {
+            let members = connections_of(cx, args.broker.as_deref(), group).await?;
+            let members = members.connection_set.iter();
+            members.map(|member| member.client_id.clone()).collect()
+        }
+    };
+    let answers = cx
+        .all(&ids, |id| cx.admin.running_info(group, id, args.jstack))
+        .await;
+    let mut report = Report::default();
+    let mut told: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();
+    let mut failed: Option<Error> = None;
+    for (id, answer) in ids.iter().zip(answers) {
+        match answer {
+            Ok(info) => {
+                told.insert(id, info);
+            }
+            Err(error) => {
+                report = report.partly(format!("{id}: {error}"));
+                failed = Some(error);
+            }
+        }
+    }
+    if let (true, Some(error)) = (told.is_empty(), failed) {
+        return Err(error.into());
+    }
+    let problems = problems(&told);
+    let clients: Vec<_> = told
+        .iter()
+        .map(|(id, info)| json!({ "clientId": id, "info": json_of(info) }))
+        .collect();
+    report = report.with_json(json!({ "group": group, "clients": clients, "problems": problems }));
+    if args.client_id.is_none() {
+        report = report
+            .text_columns(
+                told.iter().enumerate(),
+                &[
+                    ("#Index", |(at, _)| same(at + 1)),
+                    ("#ClientId", |(_, (id, _))| same(**id)),
+                    ("#Version", |(_, (_, info))| {
+                        let version = info.properties.get(ConsumerRunningInfo::CLIENT_VERSION);
+                        same(version.map(String::as_str))
+                    }),
+                ],
+            )
+            .line("");
+        if problems.is_empty() {
+            report = report
+                .painted(
+                    Colour::Green,
+                    "Same subscription in the same group of consumer",
+                )
+                .painted(Colour::Green, "Rebalance OK");
+        }
+    }
+    for problem in problems {
+        report = report.painted(Colour::Yellow, problem);
+    }
+    for (id, info) in told {
+        report = details(report.line("").line(format!("#Consumer {id}")), info);
+    }
+    Ok(report)
+}
+
+/// Finds problems among the members that answered: different subscriptions, queues with two owners, and queues
+/// without progress.
+fn problems(told: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
+    let mut problems = Vec::new();
+    let subscriptions = |info: &ConsumerRunningInfo| -> BTreeMap<String, String> {
+        let all = info.subscription_set.iter();
+        all.map(|s| (s.topic.clone(), s.sub_string.clone()))
+            .collect()
+    };
+    let mut others = told.values().map(subscriptions);
+    if let Some(first) = others.next()
+        && others.any(|other| other != first)
+    {
+        problems.push("WARN: Different subscription in the same group of consumer!!!".to_owned());
+    }
+    let mut owners: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let now = text::now_ms();
+    for (id, info) in told {
+        let shared = info
+            .properties
+            .get("messageModel")
+            .is_none_or(|model| model != "BROADCASTING");
+        let ordered = info
+            .properties
+            .get(ConsumerRunningInfo::CONSUME_ORDERLY)
+            .is_some_and(|value| value == "true");
+        for (queue, state) in &info.mq_table {
+            if shared && !state.dropped {
+                owners.entry(queue).or_default().push(id);
+            }
+            let since = now - state.last_consume_timestamp;
+            if state.cached_msg_count > 0 && since > BLOCKED_MS {
+                problems.push(format!(
+                    "{id} {queue} can't consume for a while, maybe blocked, {since}ms"
+                ));
+            }
+            let since = now - state.last_lock_timestamp;
+            if ordered && !state.locked && since > BLOCKED_MS {
+                problems.push(format!("{id} {queue} can't lock for a while, {since}ms"));
+            }
+            if ordered && state.try_unlock_times > 0 {
+                problems.push(format!(
+                    "{id} {queue} unlock {} times, still failed",
+                    state.try_unlock_times
+                ));
+            }
+        }
+    }
+    for (queue, ids) in owners {
+        if ids.len() > 1 {
+            problems.push(format!(
+                "Rebalance Failed: {queue} is consumed by {}",
+                ids.join(" and ")
+            ));
+        }
+    }
+    problems
+}
+
+fn two_digits(figure: f64) -> Cell {
+    same(format!("{figure:.2}"))
+}
+
+/// The running information of one member.
+fn details(report: Report, info: ConsumerRunningInfo) -> Report {
+    let report = report
+        .line("#Consumer Properties#")
+        .lines(key_lines(&info.properties));
+    let mut report = report
+        .line("#Consumer Subscription#")
+        .text_columns(
+            &info.subscription_set,
+            &[
+                ("#Topic", |s| same(&*s.topic)),
+                ("#ClassFilter", |s| same(s.class_filter_mode)),
+                ("#SubExpression", |s| same(&*s.sub_string)),
+            ],
+        )
+        .line("#Consumer Offset#")
+        .text_columns(
+            &info.mq_table,
+            &[
+                ("#Topic", |(queue, _)| same(&*queue.topic)),
+                ("#Broker Name", |(queue, _)| same(&*queue.broker_name)),
+                ("#QID", |(queue, _)| same(queue.queue_id)),
+                ("#Consumer Offset", |(_, state)| same(state.commit_offset)),
+            ],
+        )
+        .line("#Consumer MQ Detail#")
+        .text_columns(
+            &info.mq_table,
+            &[
+                ("#Topic", |(queue, _)| same(&*queue.topic)),
+                ("#Broker Name", |(queue, _)| same(&*queue.broker_name)),
+                ("#QID", |(queue, _)| same(queue.queue_id)),
+                ("#Offset", |(_, state)| same(state.commit_offset)),
+                ("#Cached", |(_, state)| same(state.cached_msg_count)),
+                ("#Locked", |(_, state)| same(state.locked)),
+                ("#Last Pull", |(_, state)| {
+                    same(text::time(state.last_pull_timestamp))
+                }),
+                ("#Last Consume", |(_, state)| {
+                    same(text::time(state.last_consume_timestamp))
+                }),
+            ],
+        )
+        .line("#Consumer RT&TPS#")
+        .text_columns(
+            &info.status_table,
+            &[
+                ("#Topic", |(topic, _)| same(&***topic)),
+                ("#Pull RT", |(_, speed)| two_digits(speed.pull_rt)),
+                ("#Pull TPS", |(_, speed)| two_digits(speed.pull_tps)),
+                ("#Consume RT", |(_, speed)| two_digits(speed.consume_rt)),
+                ("#ConsumeOK TPS", |(_, speed)| {
+                    two_digits(speed.consume_ok_tps)
+                }),
+                ("#ConsumeFailed TPS", |(_, speed)| {
+                    two_digits(speed.consume_failed_tps)
+                }),
+                ("#ConsumeFailedMsgsInHour", |(_, speed)| {
+                    same(speed.consume_failed_msgs)
+                }),
+            ],
+        );
+    if let Some(stacks) = info.jstack {
+        report = report.line("#Consumer jstack#").paragraph(&stacks);
+    }
+    report
+}

@@ -1,0 +1,631 @@
+//! Single messages: finds them by id, key or offset, and shows who has consumed them.
+
+use std::fmt;
+use std::str::FromStr;
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::admin::{MessageLookup, TrackState};
+use minimq_client::internal::registered_broker_of;
+use minimq_client::{Delivery, Message};
+use minimq_protocol::body::MessageQueue;
+use minimq_protocol::internal::dedup::DEDUP_ID;
+use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::name;
+use minimq_protocol::timer::is_timer_property;
+use serde::Serialize;
+use serde_json::json;
+
+use super::print_messages::refuse_light_queues;
+use super::send_message::{receipt_json, status_name};
+use crate::commands::minimq::message_files::is_reserved;
+use crate::commands::shared::formats::{Charset, describe, message_json, value_of};
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::failure::cause::Cause;
+use crate::operations::dead_letters;
+use crate::options::period::{Period, TimeRange};
+use crate::options::values::{List, WrongValue, choice, integer, within};
+use crate::output::columns::same;
+use crate::queries::body::View;
+use crate::queries::failed_delivery::{Failed, failed};
+use crate::queries::messages::BROKERS_MOST;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+use crate::output::report::{Report, warn};
+use crate::output::text;
+
+/// Most topics in which a producer's id is looked for.
+const MOST_SEARCHED: usize = 1000;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "queryMsgById",
+        about: "Find a message by the id that the broker or its producer gave it",
+        example: "queryMsgById -i 7F00000100002A9F0000000000000000",
+        danger: None,
+        run: &Run::of(by_id),
+    },
+    CommandSpec {
+        name: "queryMsgByKey",
+        about: "Find the messages of a topic that have a given key",
+        example: "queryMsgByKey -t Orders -k order-17",
+        danger: None,
+        run: &Run::of(by_key),
+    },
+    CommandSpec {
+        name: "queryMsgByUniqueKey",
+        about: "Find a message by the id that its producer gave it",
+        example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
+        danger: None,
+        run: &Run::of(by_unique_key),
+    },
+    CommandSpec {
+        name: "queryMsgByOffset",
+        about: "Show the message at a given offset of a queue",
+        example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
+        danger: None,
+        run: &Run::of(by_offset),
+    },
+];
+
+/// How the body of a message is shown.
+#[derive(Args)]
+struct BodyDisplay {
+    /// Shows a JSON body with indentation, and all of a binary one in hexadecimal
+    #[arg(long)]
+    pretty: bool,
+    /// Writes the whole body to this file
+    #[arg(long = "bodyFile")]
+    body_file: Option<String>,
+    /// The body's character set: UTF-8, ISO-8859-1, or hex to see bytes
+    #[arg(short = 'f', long = "bodyFormat", conflicts_with_all = ["pretty", "body_file"])]
+    body_format: Option<Charset>,
+}
+
+/// A member that is to consume the message.
+#[derive(Args)]
+struct Recipient {
+    /// With -d: has that group's member consume it
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+    /// The member
+    #[arg(short = 'd', long = "clientId")]
+    client_id: Option<String>,
+}
+
+#[derive(Args)]
+struct QueryMsgByIdArgs {
+    /// The id, several with ,
+    #[arg(short, long = "msgId")]
+    id: List,
+    /// Where to look for a producer's id [default: all topics]
+    #[arg(short, long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// Sends the message again; a dead letter goes only to its group
+    #[arg(short, long = "sendMessage", default_value = "false", action = Set)]
+    send_message: bool,
+    /// Refused, because units have no meaning here
+    #[arg(short, long = "unitName")]
+    unit_name: Option<String>,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('b').visible_alias("beginTimestamp")))]
+#[command(mut_arg("end", |arg| arg.help("Stored not after").short('e').visible_alias("endTimestamp")))]
+struct QueryMsgByKeyArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The key
+    #[arg(short, long = "msgKey")]
+    key: String,
+    #[command(flatten)]
+    period: Period,
+    /// Maximum number of messages per broker
+    #[arg(short, long, default_value = "64", value_parser = within::<i32>(1..=10_000), visible_alias = "maxNum")]
+    max: i32,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+    /// K for keys; T is refused, because tags have no index
+    #[arg(short = 'p', long = "keyType", default_value = "K")]
+    key_type: KeyType,
+    /// Refused: --end shows older messages
+    #[arg(short, long = "lastKey")]
+    last_key: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('s').visible_alias("startTime")))]
+#[command(mut_arg("end", |arg| arg.short('e').help("Stored not after").visible_alias("endTime")))]
+struct QueryMsgByUniqueKeyArgs {
+    /// The client's id
+    #[arg(short, long = "msgId")]
+    id: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// All copies, not the first one only
+    #[arg(short = 'a', long = "showAll", conflicts_with = "group")]
+    show_all: bool,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+    #[command(flatten)]
+    period: Period,
+}
+
+#[derive(Args)]
+struct QueryMsgByOffsetArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The broker's name
+    #[arg(short, long = "brokerName")]
+    broker: String,
+    /// The queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: i32,
+    /// The position in the queue
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: i64,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Refused for another topic: light message queues are not supported
+    #[arg(short, long = "routeTopic")]
+    route_topic: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyType {
+    Key,
+    Tag,
+}
+
+impl FromStr for KeyType {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        choice(text, &[("K", Self::Key), ("T", Self::Tag)])
+    }
+}
+
+fn state_name(state: TrackState, failed: Option<Failed>) -> &'static str {
+    match state {
+        _ if failed == Some(Failed::DeadLetter) => "DEAD_LETTER",
+        _ if failed == Some(Failed::Retried) => "RETRIED",
+        TrackState::Consumed => "CONSUMED",
+        TrackState::ConsumedButFiltered => "CONSUMED_BUT_FILTERED",
+        TrackState::Pull => "PULL",
+        TrackState::NotConsumedYet => "NOT_CONSUME_YET",
+        TrackState::NotOnline => "NOT_ONLINE",
+        TrackState::Unknown => "UNKNOWN",
+    }
+}
+
+/// Refuses the options that show a body, for a command that passes the message on instead.
+fn shows_no_body(display: &BodyDisplay) -> Result<(), Failure> {
+    if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
+        return Err(Failure::Usage(
+            "--pretty, --bodyFormat and --bodyFile are for reading a message: leave them out to pass it on"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Describes a message with its body as the options want it shown. Writes the file of `--bodyFile`.
+fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery) -> Outcome {
+    let body = message.body();
+    let mut shown = String::new();
+    if let Some(path) = &display.body_file {
+        std::fs::write(path, body)
+            .map_err(|error| Failure::io(format!("cannot write {path}"), error))?;
+        shown = format!("{} written to {path}", text::count(body.len(), "byte"));
+    }
+    if display.pretty {
+        let pretty = View::all_for(body)[0].show(body);
+        return Ok(describe(report, message, shown).paragraph(&pretty));
+    }
+    if shown.is_empty() {
+        shown = display.body_format.unwrap_or(Charset::Utf8).decode(body);
+    }
+    Ok(describe(report, message, shown))
+}
+
+/// Whether a group has consumed a message.
+#[derive(Serialize)]
+pub(crate) struct Track {
+    pub(crate) group: String,
+    pub(crate) state: &'static str,
+    /// Why the state is unknown, or what the group's filter says of the message.
+    pub(crate) error: Option<String>,
+}
+
+/// The groups of a message's topic could not be listed.
+pub(crate) struct UnknownTracks(minimq_client::Error);
+
+impl fmt::Display for UnknownTracks {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "what became of it is not known: {}", self.0)
+    }
+}
+
+/// A track for each group of a message's topic.
+pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, UnknownTracks> {
+    let tracks = cx.admin.message_tracks(message).await;
+    let tracks = tracks.map_err(UnknownTracks)?;
+    let with_states = cx.all(&tracks, async |track| Track {
+        group: track.group.clone(),
+        state: state_name(track.state, failed(cx, message, track).await),
+        error: track.error.clone(),
+    });
+    Ok(with_states.await)
+}
+
+/// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
+async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
+    if let Some(path) = &display.body_file {
+        let [message] = messages else {
+            return Err(Failure::Usage(format!(
+                "--bodyFile takes the body of one message, but there are {}: give one broker's id",
+                messages.len()
+            )));
+        };
+        if cx.dry_run {
+            let bytes = text::count(message.body().len(), "byte");
+            return Ok(Report::done(format!("would write {bytes} to {path}")));
+        }
+    }
+    let (mut json, mut report) = (Vec::new(), Report::default());
+    for message in messages {
+        report = describe_with_body(display, report, message)?
+            .line("")
+            .line("");
+        let mut value = message_json(message);
+        match tracks(cx, message).await {
+            Ok(tracks) => {
+                value["tracks"] = json!(tracks);
+                if tracks.is_empty() {
+                    report = report.line("WARN: No Consumer");
+                }
+                report = report.lines(tracks.iter().map(|track| {
+                    format!(
+                        "MessageTrack [consumerGroup={}, trackType={}, exceptionDesc={}]",
+                        track.group,
+                        track.state,
+                        track.error.as_deref().unwrap_or_default()
+                    )
+                }));
+            }
+            Err(unknown) => report = report.partly(unknown.to_string()),
+        }
+        json.push(value);
+    }
+    let json = match json.len() {
+        1 => json.pop().unwrap_or_default(),
+        _ => json.into(),
+    };
+    Ok(report.with_json(json))
+}
+
+/// The member selected by `-g` and `-d`, which must be used together.
+fn member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
+    match (recipient.group.as_deref(), recipient.client_id.as_deref()) {
+        (Some(group), Some(client)) => Ok(Some((group, client))),
+        (None, None) => Ok(None),
+        _ => Err(Failure::Usage(
+            "to have a member consume the message give both its group with -g and its client id with -d".to_owned(),
+        )),
+    }
+}
+
+async fn push_to(cx: &Context, (group, client): (&str, &str), topic: &str, id: &str) -> Outcome {
+    if cx.dry_run {
+        return Ok(Report::done(format!(
+            "would have member {client} of group {group} consume {id}"
+        )));
+    }
+    let result = cx.admin.consume_directly(group, client, topic, id).await?;
+    let name = result.consume_result.map(|r| r.to_string());
+    let line = format!(
+        "ConsumeMessageDirectlyResult [order={}, autoCommit={}, consumeResult={}, remark={}, spentTimeMills={}]",
+        result.order,
+        result.auto_commit,
+        name.as_deref().unwrap_or_default(),
+        result.remark.as_deref().unwrap_or_default(),
+        result.spent_time_mills
+    );
+    let json = value_of(&result.to_json(minimq_protocol::json::Flavour::Standard));
+    Ok(Report::new(json).line(line))
+}
+
+async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
+    let id = message.id();
+    let topic = message.record().topic();
+    if let Some(group) = name::group_of_dlq_topic(topic) {
+        // A message that is sent to the dead-letter topic would not be delivered to the group, so it takes another way.
+        dead_letters::send_again(cx, group, message).await?;
+        let line = format!("group {group} gets {id} once more");
+        return Ok(Report::new(json!({ "original": id, "group": group })).line(line));
+    }
+    if cx.dry_run {
+        return Ok(Report::done(format!("would send {id} again to {topic}")));
+    }
+    let mut copy = Message::new(topic, message.body().clone()).flag(message.flag());
+    for key in message.keys() {
+        copy = copy.key(key);
+    }
+    if let Some(tag) = message.tag() {
+        copy = copy.tag(tag);
+    }
+    for (name, value) in message.properties().iter() {
+        // With its DEDUP_ID, the copy would be taken for a repeat.
+        if !is_reserved(name) && !is_timer_property(name) && name != DEDUP_ID {
+            copy = copy.property(name, value);
+        }
+    }
+    let producer = cx.client.producer("ReSendMsgById").build().await?;
+    let receipt = producer.send(copy).await?;
+    producer.shutdown().await;
+    let line = format!(
+        "prepare resend msg. originalMsgId={id} SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
+        status_name(receipt.status),
+        receipt.id,
+        receipt.offset_id,
+        receipt.queue,
+        receipt.queue_offset
+    );
+    Ok(Report::new(json!({ "original": id, "sent": receipt_json(&receipt) })).line(line))
+}
+
+/// The message with a broker's id, or else the first one with a producer's.
+async fn with_any_id(cx: &Context, args: &QueryMsgByIdArgs, id: &str) -> Result<Delivery, Failure> {
+    let error = match cx.admin.message_by_offset_id(id).await {
+        Ok(message) => return Ok(message),
+        Err(error) => error,
+    };
+    let is_producers = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let topics = match args.topic.as_deref() {
+        Some(topic) => vec![topic.to_owned()],
+        // A broker has answered, so the id was a broker's.
+        None if !is_producers || error.code().is_some() => return Err(error.into()),
+        None => cx.admin.topics().await?,
+    };
+    if topics.len() > MOST_SEARCHED {
+        return Err(Failure::Usage(format!(
+            "{id} is not found as a broker's id, and there are more than {MOST_SEARCHED} topics to search for a producer's: give the topic with -t"
+        )));
+    }
+    let found = cx
+        .all(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
+        .await;
+    let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
+    // Messages wait in the system's topics before they reach their own.
+    let first = found.into_iter().flatten().flatten().min_by_key(|message| {
+        (
+            name::is_system_topic(message.record().topic()),
+            message.stored_ms(),
+        )
+    });
+    // Other failures are usual here, such as a topic that the account may not read.
+    let mut failed = failed.into_iter().filter_map(Result::err);
+    if first.is_none()
+        && let Some(outage) =
+            failed.find(|error| Cause::of(error) == Some(Cause::ArchiveUnreadable))
+    {
+        return Err(outage.into());
+    }
+    first.ok_or_else(|| match id.parse::<OffsetId>() {
+        Ok(_) => error.into(),
+        Err(_) => Failure::NotFound(format!(
+            "query message by key finished, but no message. (CODE: 208): no message has the id {id}"
+        )),
+    })
+}
+
+async fn check_cluster(
+    cx: &Context,
+    args: &QueryMsgByIdArgs,
+    message: &Delivery,
+) -> Result<(), Failure> {
+    let Some(cluster) = &args.cluster else {
+        return Ok(());
+    };
+    let id = message.record().message_id();
+    let registered = registered_broker_of(&cx.admin, id).await;
+    let host = registered.unwrap_or_else(|| id.host.to_string());
+    let places = cx.places(Some(cluster)).await?;
+    if places
+        .iter()
+        .any(|place| place.addr == host || place.broker == message.queue().broker_name)
+    {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!(
+        "message {} was stored by {host}, which is not in cluster {cluster}: leave out -c",
+        message.id()
+    )))
+}
+
+async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
+    let ids: Vec<&str> = args.id.non_empty().collect();
+    if ids.is_empty() {
+        return Err(Failure::Usage("--msgId names no id".to_owned()));
+    }
+    if args.unit_name.is_some() {
+        return Err(Failure::Usage(
+            "--unitName has no effect here: give the unit's name servers with -n".to_owned(),
+        ));
+    }
+    let member = member(&args.recipient)?;
+    if args.send_message && member.is_some() {
+        return Err(Failure::Usage(
+            "--sendMessage has no effect with --consumerGroup: give only one of them".to_owned(),
+        ));
+    }
+    let mut found = Vec::new();
+    for id in &ids {
+        let message = with_any_id(cx, args, id).await?;
+        check_cluster(cx, args, &message).await?;
+        found.push(message);
+    }
+    if !args.send_message && member.is_none() {
+        return with_tracks(cx, &args.display, &found).await;
+    }
+    shows_no_body(&args.display)?;
+    let mut last = Report::default();
+    for message in &found {
+        let report = match member {
+            Some(member) => {
+                push_to(cx, member, message.record().topic(), &message.offset_id()).await?
+            }
+            None => send_again(cx, message).await?,
+        };
+        if found.len() > 1 {
+            cx.show(&report)?;
+            last = Report::shown();
+        } else {
+            last = report;
+        }
+    }
+    Ok(last)
+}
+
+/// The messages with a key, or with `unique` a producer's id, the oldest first. Also a line for each broker that did not tell.
+async fn look_up(
+    cx: &Context,
+    cluster: Option<&str>,
+    lookup: MessageLookup<'_>,
+    unique: bool,
+) -> Result<(Vec<Delivery>, Vec<String>), Failure> {
+    let addrs = Target::of_cluster(cluster)
+        .serving(cx, lookup.topic)
+        .await?;
+    let (done, missing) = cx
+        .each(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
+        .await?;
+    let mut found: Vec<Delivery> = done.into_iter().flat_map(|(_, found)| found).collect();
+    found.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));
+    Ok((found, missing))
+}
+
+async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
+    if args.key_type == KeyType::Tag {
+        return Err(Failure::Usage(
+            "brokers keep no index of tags: use `mqadmin topic search TOPIC -s TAG`".to_owned(),
+        ));
+    }
+    if args.last_key.is_some() {
+        return Err(Failure::Usage(
+            "--lastKey has no effect here: --end shows older messages".to_owned(),
+        ));
+    }
+    let TimeRange { begin_ms, end_ms } = args.period.checked()?;
+    let lookup = MessageLookup {
+        topic: &args.topic,
+        key: &args.key,
+        max: args.max,
+        begin_ms: begin_ms.unwrap_or(0),
+        end_ms: end_ms.unwrap_or(i64::MAX),
+    };
+    let (found, missing) = look_up(cx, args.cluster.as_deref(), lookup, false).await?;
+    if found.is_empty() && missing.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "query message by key finished, but no message. (CODE: 208): topic {} holds no message with key {}",
+            lookup.topic, lookup.key
+        )));
+    }
+    if found.len() >= BROKERS_MOST.min(lookup.max as usize) {
+        warn(
+            "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
+        );
+    }
+    let report = Report::new(found.iter().map(message_json).collect()).missing(missing);
+    Ok(report.text_columns(
+        &found,
+        &[
+            ("#Message ID", |m| same(m.id())),
+            ("#QID", |m| same(m.record().queue_id())),
+            ("#Offset", |m| same(m.queue_offset())),
+        ],
+    ))
+}
+
+async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome {
+    let (topic, id) = (&args.topic, &args.id);
+    let range = args.period.checked()?;
+    let is_narrowed = args.cluster.is_some() || range != TimeRange::default();
+    let member = member(&args.recipient)?;
+    if member.is_some() {
+        shows_no_body(&args.display)?;
+    }
+    if let Some(member) = member
+        && !is_narrowed
+    {
+        return push_to(cx, member, topic, id).await;
+    }
+    let (mut found, missing) = if args.show_all || is_narrowed {
+        let lookup = MessageLookup {
+            topic,
+            key: id,
+            max: BROKERS_MOST as i32,
+            begin_ms: range.begin_ms.unwrap_or(0),
+            end_ms: range.end_ms.unwrap_or(i64::MAX),
+        };
+        look_up(cx, args.cluster.as_deref(), lookup, true).await?
+    } else {
+        let first = cx.admin.message_by_unique_id(topic, id).await?;
+        (first.into_iter().collect(), Vec::new())
+    };
+    if found.is_empty() && missing.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "query message by key finished, but no message. (CODE: 208): topic {topic} holds no message with id {id}"
+        )));
+    }
+    if let (Some(member), Some(first)) = (member, found.first()) {
+        return push_to(cx, member, topic, &first.offset_id()).await;
+    }
+    if !args.show_all {
+        found.truncate(1);
+    }
+    Ok(with_tracks(cx, &args.display, &found)
+        .await?
+        .missing(missing))
+}
+
+async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {
+    refuse_light_queues(args.route_topic.as_deref(), &args.topic)?;
+    let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
+    let offset = args.offset;
+    let pulled = cx.admin.pull(&queue, "*", offset, 1).await?;
+    let message = pulled
+        .messages
+        .into_iter()
+        .find(|m| m.queue_offset() == offset)
+        .ok_or_else(|| {
+            let (from, to) = (pulled.min_offset, pulled.max_offset);
+            let why = if (from..to).contains(&offset) {
+                "; its record is gone or damaged: `mqadmin damagedRecords` shows damaged ones"
+            } else {
+                ""
+            };
+            Failure::NotFound(format!(
+                "{queue} has no message at {offset}: it begins at {from} and ends before {to}{why}"
+            ))
+        })?;
+    with_tracks(cx, &args.display, &[message]).await
+}

@@ -1,0 +1,177 @@
+//! Watches all consumer groups, and reports groups that lag, make no progress, or whose members have different
+//! subscriptions.
+
+use std::time::Duration;
+
+use clap::Args;
+use minimq_client::Error;
+use serde_json::json;
+
+use crate::commands::shared::repeat::after_rounds;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::{rounds, within};
+use crate::output::report::{Colour, Report, warn};
+use crate::output::text;
+use crate::queries::progress::{GroupProgress, all_groups};
+use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
+
+/// Longest pause between two rounds, s.
+const MAX_INTERVAL_S: u64 = 86_400;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "startMonitoring",
+    about: "Watch all consumer groups, and report those that lag or stall",
+    example: "startMonitoring --interval 60 --behind 10000",
+    danger: None,
+    run: &Run::in_mode(Mode::Endless("--times"), watch),
+}];
+
+#[derive(Args)]
+struct StartMonitoringArgs {
+    /// Seconds between rounds
+    #[arg(long, default_value = "60", value_parser = within::<u64>(1..=MAX_INTERVAL_S))]
+    interval: u64,
+    /// Stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+    /// The lag, in messages, at which a group counts as behind
+    #[arg(long, default_value = "100000", value_parser = within::<i64>(1..=i64::MAX))]
+    behind: i64,
+}
+
+/// The problems of a group, each with its text.
+fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    let waiting = text::count_as(group.diff, "message waits", "messages wait");
+    if group.diff >= behind {
+        found.push((
+            "behind",
+            format!(
+                "group {} is {} behind",
+                group.group,
+                text::count(group.diff, "message")
+            ),
+        ));
+    }
+    if group.clients.is_empty() && group.diff > 0 {
+        found.push((
+            "no consumer",
+            format!(
+                "group {} has no member connected and {waiting}",
+                group.group
+            ),
+        ));
+    }
+    if !group.clients.is_empty() && group.diff > 0 && group.tps == 0.0 {
+        found.push((
+            "standing still",
+            format!(
+                "group {} has {} connected, {waiting} and none is consumed",
+                group.group,
+                text::count(group.clients.len(), "member")
+            ),
+        ));
+    }
+    found
+}
+
+/// Returns whether all brokers have answered.
+async fn round(cx: &Context, behind: i64) -> Result<bool, Failure> {
+    let masters = cx.masters(None).await?;
+    let (groups, mut missing) = all_groups(cx).await?;
+    let mut found: Vec<(String, &'static str, String)> = Vec::new();
+    for group in &groups {
+        let own = complaints(group, behind);
+        found.extend(
+            own.into_iter()
+                .map(|(kind, text)| (group.group.clone(), kind, text)),
+        );
+    }
+    let mixed = cx
+        .all(&masters, |master| {
+            cx.admin.mixed_subscriptions(&master.addr)
+        })
+        .await;
+    for answer in mixed.into_iter().filter_map(Result::<_, Error>::ok) {
+        for (group, members) in answer.groups {
+            let ids: Vec<String> = members.into_iter().map(|member| member.client_id).collect();
+            let text = format!(
+                "members of group {group} subscribe otherwise than it: {}",
+                ids.join(", ")
+            );
+            found.push((group, "mixed subscriptions", text));
+        }
+    }
+    let now = text::now_ms();
+    for (group, kind, text) in found {
+        let report =
+            Report::new(json!({ "time": now, "group": group, "kind": kind, "text": text }))
+                .painted(
+                    Colour::Yellow,
+                    format!("{} [MONITOR] {text}", text::time_or_na(now)),
+                );
+        cx.show(&report)?;
+    }
+    let summary = json!({ "time": now, "kind": "round", "groups": groups.len() });
+    let line = format!(
+        "{} [MONITOR] {} looked at",
+        text::time_or_na(now),
+        text::count(groups.len(), "group")
+    );
+    cx.show(&Report::new(summary).line(line))?;
+    missing.extend(cx.reach.take_unreached());
+    for what in &missing {
+        warn(&format!("mqadmin startMonitoring: {what}"));
+    }
+    Ok(missing.is_empty())
+}
+
+async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
+    let behind = args.behind;
+    let interval = Duration::from_secs(args.interval);
+    let times = args.times;
+    // The first round must succeed. Later ones may fail while servers cannot be reached.
+    let mut incomplete = u64::from(!round(cx, behind).await?);
+    let mut done = 1;
+    while times.is_none_or(|times| done < times) {
+        tokio::time::sleep(interval).await;
+        match round(cx, behind).await {
+            Err(gone @ Failure::ReaderGone) => return Err(gone),
+            Err(failure) => {
+                warn(&format!("mqadmin startMonitoring: {}", failure.describe()));
+                incomplete += 1;
+            }
+            Ok(is_complete) => incomplete += u64::from(!is_complete),
+        }
+        done += 1;
+    }
+    Ok(after_rounds(incomplete))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_told_of_for_each_thing_that_is_wrong() {
+        let kinds = |group: &GroupProgress| -> Vec<&str> {
+            complaints(group, 100)
+                .iter()
+                .map(|(kind, _)| *kind)
+                .collect()
+        };
+        let mut group = GroupProgress {
+            group: "g".to_owned(),
+            ..GroupProgress::default()
+        };
+        assert!(kinds(&group).is_empty());
+        group.diff = 99;
+        assert_eq!(kinds(&group), ["no consumer"]);
+        group.diff = 100;
+        group.clients.insert("c".to_owned());
+        assert_eq!(kinds(&group), ["behind", "standing still"]);
+        group.tps = 1.0;
+        assert_eq!(kinds(&group), ["behind"]);
+    }
+}

@@ -1,0 +1,269 @@
+//! Offsets of groups: resetting, skipping, copying.
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::MessageQueue;
+use minimq_client::admin::QueueReset;
+
+use serde_json::json;
+
+use crate::commands::minimq::queue_offset::step_report;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::operations::offsets::{Moved, Reset, ResetDone};
+use crate::operations::one_queue::Position;
+use crate::options::times::{self, Moment};
+use crate::options::values::{check_range, integer, refuse_without};
+use crate::output::columns::same;
+use crate::output::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "resetOffsetByTime",
+        about: "Move a group's offsets to a point in time, to replay or skip messages",
+        example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
+        danger: Some("moves the group: messages are consumed again or skipped"),
+        run: &Run::of(reset),
+    },
+    CommandSpec {
+        name: "skipAccumulatedMessage",
+        about: "Move a group's offsets to the end of a topic, past its backlog",
+        example: "skipAccumulatedMessage -g billing -t Orders",
+        danger: Some("skips every message the group has not consumed"),
+        run: &Run::of(skip),
+    },
+    CommandSpec {
+        name: "cloneGroupOffset",
+        about: "Copy a group's offsets for one topic to another group",
+        example: "cloneGroupOffset -s billing -d billing-new -t Orders",
+        danger: Some("overwrites the offsets of the other group in that topic"),
+        run: &Run::of(clone),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help("Only this broker, name or host:port").long("broker")))]
+#[command(mut_arg("cluster", |arg| arg.short(None).long("cluster").help("Only this cluster's brokers; -c NAME means the same")))]
+struct ResetOffsetByTimeArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    #[arg(short = 's', long, value_parser = Moment::reset_target)]
+    timestamp: Moment,
+    /// Offsets may move forward too
+    #[arg(short, long, default_value = "true", action = Set)]
+    force: bool,
+    /// The clients are C++ clients
+    #[arg(short, long)]
+    cplus: bool,
+    #[command(flatten)]
+    target: Target,
+    /// Only this queue, with -b
+    #[arg(short, long, value_parser = integer::<i32>, conflicts_with = "cplus")]
+    queue: Option<i32>,
+    /// With -q: this offset instead of that of the time. -o json means --output json
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: Option<i64>,
+}
+
+#[derive(Args)]
+struct SkipAccumulatedMessageArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Offsets may move forward
+    #[arg(short, long, default_value = "true", action = Set)]
+    force: bool,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct CloneGroupOffsetArgs {
+    /// The group to copy from
+    #[arg(short, long = "srcGroup")]
+    src_group: String,
+    /// The group to copy to
+    #[arg(short, long = "destGroup")]
+    dest_group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// true: also topics the source group does not subscribe now
+    #[arg(short, long)]
+    offline: Option<bool>,
+}
+
+async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
+    let target = &args.target;
+    refuse_without(
+        args.queue.is_some() && target.broker.is_none(),
+        "--queue",
+        "--broker",
+    )?;
+    refuse_without(
+        args.offset.is_some() && args.queue.is_none(),
+        "--offset",
+        "--queue",
+    )?;
+    if let (Some(broker), Some(queue_id)) = (&target.broker, args.queue) {
+        return reset_queue(cx, args, broker, queue_id).await;
+    }
+    let (when, timestamp) = (&args.timestamp.text, args.timestamp.ms);
+    let force = args.force;
+    let (group, topic) = (&args.group, &args.topic);
+    let first = format!(
+        "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], timestamp(string)[{when}], timestamp(long)[{timestamp}]"
+    );
+    let reset = Reset {
+        force,
+        for_cpp: args.cplus,
+        ..Reset::to(timestamp, group, topic)
+    };
+    Ok(report(Some(first), reset.run(cx, target).await?))
+}
+
+async fn reset_queue(
+    cx: &Context,
+    args: &ResetOffsetByTimeArgs,
+    broker: &str,
+    queue_id: i32,
+) -> Outcome {
+    let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
+    let wanted = match (args.offset, args.timestamp.ms) {
+        (Some(offset), _) => {
+            check_range(offset, &position.ends).map_err(|wrong| wrong.of("--offset"))?
+        }
+        (None, times::LATEST) => *position.ends.end(),
+        (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,
+    };
+    let from = position.offset();
+    let to = if args.force { wanted } else { wanted.min(from) };
+    let step = position.step_to(from, to)?;
+    position.take(cx, &step).await?;
+    Ok(step_report(&position, &step))
+}
+
+async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
+    if !args.force {
+        return Err(Failure::Usage(
+            "with --force false no offset moves forward, so skipping has no effect".to_owned(),
+        ));
+    }
+    let target = Target::of_cluster(args.cluster.as_deref());
+    let reset = Reset::to(times::LATEST, &args.group, &args.topic);
+    Ok(report(None, reset.run(cx, &target).await?))
+}
+
+pub(crate) fn report(first: Option<String>, done: ResetDone) -> Report {
+    let report = Report::default().lines(first).missing(done.missing);
+    match done.queues {
+        Moved::Online(queues) => online_report(report, queues),
+        Moved::Offline(queues) => offline_report(report, queues),
+    }
+}
+
+fn online_report(report: Report, mut rows: Vec<(MessageQueue, i64)>) -> Report {
+    rows.sort();
+    let report = report.columns(
+        &rows,
+        &[
+            ("#brokerName", "broker", |(queue, _)| {
+                same(&*queue.broker_name)
+            }),
+            ("#queueId", "queueId", |(queue, _)| same(queue.queue_id)),
+            ("#offset", "offset", |(_, offset)| same(*offset)),
+        ],
+    );
+    report.wrap_json(|queues| json!({ "online": true, "queues": queues }))
+}
+
+fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
+    resets.sort_by(|a, b| a.queue.cmp(&b.queue));
+    let report = report.columns(
+        &resets,
+        &[
+            ("#brokerName", "broker", |one| same(&*one.queue.broker_name)),
+            ("#queueId", "queueId", |one| same(one.queue.queue_id)),
+            ("#brokerOffset", "brokerOffset", |one| {
+                same(one.broker_offset)
+            }),
+            ("#consumerOffset", "consumerOffset", |one| {
+                same(one.consumer_offset)
+            }),
+            ("#timestampOffset", "timestampOffset", |one| {
+                same(one.timestamp_offset)
+            }),
+            ("#rollbackOffset", "rollbackOffset", |one| {
+                same(one.new_offset)
+            }),
+        ],
+    );
+    report.wrap_json(|queues| json!({ "online": false, "queues": queues }))
+}
+
+async fn clone(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
+    let (from, to, topic) = (&args.src_group, &args.dest_group, &args.topic);
+    let offline = args.offline.unwrap_or(false);
+    if from == to {
+        return Err(Failure::Usage(format!(
+            "-s and -d are both {from}, so a copy has no effect"
+        )));
+    }
+    cx.expect_sets_of(topic).await?;
+    cx.admin.brokers_of_group(from).await?;
+    let brokers = cx.admin.brokers_of(topic).await?;
+    let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
+    check_source(cx, &addrs, (from, topic), offline).await?;
+    let (_, missing) = cx
+        .each(&addrs, |addr| {
+            cx.admin
+                .clone_offsets_at(addr, from, to, Some(topic), offline)
+        })
+        .await?;
+    let line =
+        format!("clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]");
+    Ok(Report::done(line).missing(missing))
+}
+
+/// Brokers answer with success when they have nothing to copy. A question that fails decides nothing, because an account may have the
+/// right to copy without the right to look.
+async fn check_source(
+    cx: &Context,
+    addrs: &[String],
+    (group, topic): (&str, &str),
+    offline: bool,
+) -> Result<(), Failure> {
+    let key = format!("{topic}@{group}");
+    let tables = cx
+        .all(addrs, |addr| cx.admin.all_consumer_offsets(addr))
+        .await;
+    if tables
+        .into_iter()
+        .all(|answer| answer.is_ok_and(|all| !all.offset_table.contains_key(&key)))
+    {
+        return Err(Failure::NotFound(format!(
+            "group {group} has no offsets in topic {topic}, so nothing is copied"
+        )));
+    }
+    if !offline
+        && let Ok(members) = cx.admin.consumer_connections(group, None).await
+        && !members.subscription_table.is_empty()
+        && !members.subscription_table.contains_key(topic)
+    {
+        return Err(Failure::Refused(format!(
+            "group {group} does not subscribe to {topic} now: -o true copies its offsets all the same"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,303 @@
+//! Prints the messages of a topic or queue, optionally of a period.
+
+use std::collections::BTreeMap;
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::MessageQueue;
+use minimq_client::admin::Expression;
+use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
+use serde_json::json;
+
+use crate::commands::shared::formats::{Charset, message_json, message_line};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::period::{StockPeriod, TimeRange};
+use crate::options::values::{integer, refuse_without};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::reading::Walk;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "printMsg",
+        about: "Print the messages of a topic, selected by tag and time",
+        example: "printMsg -t Orders -s TagA",
+        danger: None,
+        run: &Run::of(print),
+    },
+    CommandSpec {
+        name: "printMsgByQueue",
+        about: "Print the messages of one queue (-p true), or count them by tag (-f true)",
+        example: "printMsgByQueue -t Orders -a broker-a -i 0 -p true -d true",
+        danger: None,
+        run: &Run::of(print_queue),
+    },
+    CommandSpec {
+        name: "consumeMessage",
+        about: "Print messages from a topic, queue or offset without committing offsets",
+        example: "consumeMessage -t Orders -b broker-a -i 0 -c 10",
+        danger: None,
+        run: &Run::of(consume),
+    },
+];
+
+#[derive(Args)]
+struct PrintMsgArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
+    #[arg(short, long = "charsetName")]
+    charset: Option<Charset>,
+    /// Tags, as TagA || TagB
+    #[arg(short = 's', long = "subExpression", default_value = "*")]
+    tags: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// With the bodies
+    #[arg(short = 'd', long = "printBody", default_value = "true", action = Set)]
+    print_body: bool,
+    /// Maximum number of messages
+    #[arg(long, value_parser = integer::<usize>)]
+    max: Option<usize>,
+    /// Refused for another topic: light message queues are not supported
+    #[arg(short, long = "lmqParentTopic")]
+    lmq_parent_topic: Option<String>,
+}
+
+#[derive(Args)]
+struct PrintMsgByQueueArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The broker's name
+    #[arg(short = 'a', long = "brokerName")]
+    broker: String,
+    /// The queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: i32,
+    /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
+    #[arg(short, long = "charsetName")]
+    charset: Option<Charset>,
+    /// Tags, as TagA || TagB
+    #[arg(short = 's', long = "subExpression", default_value = "*")]
+    tags: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Prints the messages
+    #[arg(short, long, default_value = "false", action = Set)]
+    print_msg: bool,
+    /// With the bodies
+    #[arg(short = 'd', long = "printBody", default_value = "false", action = Set)]
+    print_body: bool,
+    /// Counts the messages by tag
+    #[arg(short = 'f', long, default_value = "false", action = Set)]
+    calculate: bool,
+    /// Maximum number of messages
+    #[arg(long, value_parser = integer::<usize>)]
+    max: Option<usize>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('s')))]
+struct ConsumeMessageArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only this broker
+    #[arg(short, long = "brokerName")]
+    broker: Option<String>,
+    /// Only this queue, with -b
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// The first offset, with -i
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: Option<i64>,
+    /// The group in whose name it is read; no offset is stored
+    #[arg(short, long = "consumerGroup", default_value = TOOLS_CONSUMER_GROUP)]
+    group: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Maximum number of messages
+    #[arg(short = 'c', long = "MessageNumber", default_value = "128", value_parser = integer::<i64>)]
+    max: i64,
+}
+
+fn charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure> {
+    refuse_without(
+        given.is_some() && !prints_body,
+        "--charsetName",
+        "--printBody true",
+    )?;
+    Ok(given.unwrap_or(Charset::Utf8))
+}
+
+/// In RocketMQ 5, a light message queue has no route, and borrows that of another topic.
+pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Result<(), Failure> {
+    match route_topic {
+        Some(other) if other != topic => Err(Failure::Usage(format!(
+            "light message queues are not supported, so {topic} cannot be read through the route of {other}: leave that option out"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
+    let (topic, tags) = (&args.topic, &args.tags);
+    let (bodies, charset, most) = (
+        args.print_body,
+        charset(args.charset, args.print_body)?,
+        args.max.unwrap_or(usize::MAX),
+    );
+    refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
+    let range = args.period.checked()?;
+    cx.expect_sets_of(topic).await?;
+    let route = cx.admin.topic_route(topic).await?;
+    let (mut json, mut lines) = (Vec::new(), Vec::new());
+    for queue in route.readable.iter() {
+        let mut walk = Walk::within(cx, queue, range).await?;
+        walk.expression = Expression::Tags(tags);
+        lines.push(format!(
+            "minOffset={}, maxOffset={}, {queue}",
+            walk.from, walk.to
+        ));
+        walk.run(cx, |message| {
+            if json.len() >= most {
+                return Ok(false);
+            }
+            lines.push(charset.line(&message, bodies));
+            json.push(message_json(&message));
+            Ok(true)
+        })
+        .await?;
+        lines.push("-".repeat(56));
+    }
+    Ok(Report::new(json.into()).lines(lines))
+}
+
+async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
+    let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
+    let (prints, bodies, counts) = (args.print_msg, args.print_body, args.calculate);
+    refuse_without(bodies && !prints, "--printBody", "--print-msg true")?;
+    let (charset, most) = (
+        charset(args.charset, args.print_body)?,
+        args.max.unwrap_or(usize::MAX),
+    );
+    let route = cx.admin.topic_route(&queue.topic).await?;
+    // For a queue that does not exist, a broker answers as for an empty one.
+    if !route.readable.contains(&queue) {
+        return Err(no_such_queue(&queue.topic));
+    }
+    let mut walk = Walk::within(cx, &queue, args.period.checked()?).await?;
+    walk.expression = Expression::Tags(&args.tags);
+    let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
+    let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);
+    walk.run(cx, |message| {
+        if count >= most {
+            return Ok(false);
+        }
+        count += 1;
+        *by_tag
+            .entry(message.tag().unwrap_or_default().to_owned())
+            .or_default() += 1;
+        if prints {
+            lines.push(charset.line(&message, bodies));
+            json.push(message_json(&message));
+        }
+        Ok(true)
+    })
+    .await?;
+    let mut tags: Vec<(String, u64)> = by_tag.into_iter().collect();
+    tags.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+    let counted: BTreeMap<&str, u64> = tags.iter().map(|(tag, n)| (tag.as_str(), *n)).collect();
+    let report = Report::new(json!({
+        "from": walk.from, "to": walk.to, "count": count, "tags": counted, "messages": json,
+    }))
+    .lines(lines);
+    Ok(if counts {
+        report.lines(
+            tags.iter()
+                .map(|(tag, count)| format!("Tag: {tag:<30} Count: {count}")),
+        )
+    } else {
+        report
+    })
+}
+
+fn no_such_queue(topic: &str) -> Failure {
+    Failure::NotFound(format!(
+        "topic {topic} has no such queue; `mqadmin topic describe {topic}` shows them"
+    ))
+}
+
+/// Refuses what the stock tool refuses, with its texts.
+fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
+    let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
+    if args.max <= 0 {
+        return refuse("Please input a positive messageNumber!");
+    }
+
+    if args.queue_id.is_some() && args.broker.is_none() {
+        return refuse("Please set the brokerName before queueId!");
+    }
+    if args.offset.is_some() && args.queue_id.is_none() {
+        return refuse("Please set queueId before offset!");
+    }
+    let TimeRange {
+        begin_ms: begin,
+        end_ms: end,
+    } = args.period.range();
+    let now = text::now_ms();
+    if begin.is_some_and(|begin| begin > now) {
+        return refuse("Please set the beginTimestamp before now!");
+    }
+    if end.is_some_and(|end| end > now) {
+        return refuse("Please set the endTimestamp before now!");
+    }
+    if let (Some(begin), Some(end)) = (begin, end)
+        && begin > end
+        && end >= 0
+    {
+        return refuse(
+            "Please make sure that the beginTimestamp is less than or equal to the endTimestamp",
+        );
+    }
+    Ok(())
+}
+
+async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
+    check_consume(args)?;
+    let (topic, broker) = (&args.topic, args.broker.as_deref());
+    let most = args.max as usize;
+    let queue_id = args.queue_id;
+    if broker.is_none() {
+        cx.expect_sets_of(topic).await?;
+    }
+    let route = cx.admin.topic_route(topic).await?;
+    let wanted = |queue: &&MessageQueue| {
+        broker.is_none_or(|name| queue.broker_name == name)
+            && queue_id.is_none_or(|id| queue.queue_id == id)
+    };
+    let queues: Vec<&MessageQueue> = route.readable.iter().filter(wanted).collect();
+    if queues.is_empty() {
+        return Err(no_such_queue(topic));
+    }
+    let (mut json, mut lines) = (Vec::new(), vec!["Consume ok".to_owned()]);
+    for queue in queues {
+        if json.len() >= most {
+            break;
+        }
+        let mut walk = Walk::within(cx, queue, args.period.range()).await?;
+        walk.from = args.offset.unwrap_or(walk.from);
+        walk.group = &args.group;
+        walk.run(cx, |message| {
+            lines.push(message_line(&message, true));
+            json.push(message_json(&message));
+            Ok(json.len() < most)
+        })
+        .await?;
+    }
+    Ok(Report::new(json.into()).lines(lines))
+}

@@ -1,0 +1,285 @@
+//! Probes: sends messages to measure how long that takes.
+
+use std::time::{Duration, Instant};
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::{Error, Message, MessageQueue, Producer, SendReceipt};
+use serde_json::json;
+
+use super::send_message::status_name;
+use crate::commands::shared::repeat::repeat;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::options::values::{refuse_without, rounds, seconds, within};
+use crate::output::columns::{same, shown};
+use crate::output::report::Report;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// Largest body of a probe, bytes.
+const MAX_SIZE: usize = 4 << 20;
+/// Most messages of one probe.
+const MAX_COUNT: usize = 1_000_000;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "sendMsgStatus",
+        about: "Send test messages to one broker, and show the latency of each",
+        example: "sendMsgStatus -b broker-a -c 10",
+        danger: None,
+        run: &Run::of(send_status),
+    },
+    CommandSpec {
+        name: "checkMsgSendRT",
+        about: "Send test messages to a topic's queues, and show their latency",
+        example: "checkMsgSendRT -t Orders -a 10",
+        danger: None,
+        run: &Run::of(check_times),
+    },
+    CommandSpec {
+        name: "clusterRT",
+        about: "Measure the average send latency of each master, round after round",
+        example: "clusterRT -c DefaultCluster -a 10 --times 1",
+        danger: None,
+        run: &Run::of(measure_cluster),
+    },
+];
+
+#[derive(Args)]
+struct SendMsgStatusArgs {
+    /// The broker's name; its own topic is used
+    #[arg(short, long = "brokerName")]
+    broker: String,
+    /// Bytes of a message
+    #[arg(short = 's', long = "messageSize", default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    message_size: usize,
+    /// Messages
+    #[arg(short, long, default_value = "50", value_parser = within::<usize>(1..=MAX_COUNT))]
+    count: usize,
+}
+
+#[derive(Args)]
+struct CheckMsgSendRtArgs {
+    /// The topic; the messages stay in it
+    #[arg(short, long)]
+    topic: String,
+    /// Messages
+    #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
+    amount: usize,
+    /// Bytes of a message
+    #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    size: usize,
+}
+
+#[derive(Args)]
+struct ClusterRtArgs {
+    /// Messages to each broker in a round
+    #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
+    amount: usize,
+    /// Bytes of a message
+    #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    size: usize,
+    /// Only this cluster
+    #[arg(short, long)]
+    cluster: Option<String>,
+    /// As lines for a log: time|room|cluster|broker|ms
+    #[arg(short, long, default_value = "false", action = Set)]
+    print_log: bool,
+    /// The room that -p prints [default: noname]
+    #[arg(short, long)]
+    machine_room: Option<String>,
+    /// Seconds between rounds
+    #[arg(short, long, default_value = "10", value_parser = seconds)]
+    interval: Duration,
+    /// Stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
+
+/// Sends a message of this size, and returns the outcome with the milliseconds that it took.
+async fn probe(
+    producer: &Producer,
+    queue: &MessageQueue,
+    size: usize,
+) -> (Result<SendReceipt, Error>, f64) {
+    let begin = Instant::now();
+    let message = Message::new(&queue.topic, vec![b'a'; size]);
+    let sent = producer.send_to(queue, message).await;
+    let micros = (begin.elapsed().as_secs_f64() * 1_000_000.0).round();
+    (sent, micros / 1000.0)
+}
+
+async fn producer(cx: &Context) -> Result<Producer, Failure> {
+    if cx.dry_run {
+        return Err(Failure::Usage(
+            "a probe sends messages, so it has no dry run".to_owned(),
+        ));
+    }
+    Ok(cx
+        .client
+        .producer("MQADMIN_PROBE")
+        .retries(0)
+        .build()
+        .await?)
+}
+
+/// A queue of the broker's own topic. If no broker has this name, it is used as the name of a topic, as in the stock
+/// tool.
+async fn own_queues(producer: &Producer, broker: &str) -> Result<Vec<MessageQueue>, Failure> {
+    let mut queues = producer.queues(broker).await?;
+    queues.retain(|queue| queue.broker_name == broker);
+    Ok(queues)
+}
+
+async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
+    let broker = args.broker.as_str();
+    let size = args.message_size;
+    let known = cx.places(None).await?;
+    if !known.iter().any(|place| place.broker == broker) {
+        let mut names: Vec<&str> = known.iter().map(|place| place.broker.as_str()).collect();
+        names.dedup();
+        return Err(Failure::NotFound(format!(
+            "no broker {broker}; known: {}",
+            names.join(", ")
+        )));
+    }
+    let producer = producer(cx).await?;
+    let queues = own_queues(&producer, broker).await?;
+    let queue = queues
+        .first()
+        .ok_or_else(|| Failure::NotFound(format!("topic {broker} has no queue at {broker}")))?;
+    // The first send opens the connection, so it is not measured.
+    probe(&producer, queue, size).await.0?;
+    let (mut json, mut report) = (Vec::new(), Report::default());
+    for _ in 0..args.count {
+        let (sent, rt) = probe(&producer, queue, size).await;
+        match sent {
+            Ok(receipt) => {
+                json.push(json!({
+                    "rtMs": rt, "status": status_name(receipt.status), "id": receipt.id,
+                    "offsetId": receipt.offset_id, "queueId": receipt.queue.queue_id, "queueOffset": receipt.queue_offset,
+                }));
+                report = report.line(format!("rt={rt:.0}ms, SendResult={}", describe(&receipt)));
+            }
+            Err(error) => report = report.partly(error.to_string()),
+        }
+    }
+    producer.shutdown().await;
+    Ok(report.with_json(json.into()))
+}
+
+fn describe(receipt: &SendReceipt) -> String {
+    format!(
+        "SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
+        status_name(receipt.status),
+        receipt.id,
+        receipt.offset_id,
+        receipt.queue,
+        receipt.queue_offset
+    )
+}
+
+async fn check_times(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
+    let topic = &args.topic;
+    let producer = producer(cx).await?;
+    let queues = producer.queues(topic).await?;
+    let (mut sends, mut missing) = (Vec::new(), Vec::new());
+    let (mut sum, mut counted) = (0.0, 0u32);
+    for (at, queue) in queues.iter().cycle().take(args.amount).enumerate() {
+        let (sent, rt) = probe(&producer, queue, args.size).await;
+        let done = sent.is_ok();
+        if let Err(error) = sent {
+            missing.push(error.to_string());
+        }
+        // The first send opens the connection, so it is not measured.
+        if at > 0 {
+            sum += rt;
+            counted += 1;
+        }
+        sends.push((queue, done, rt));
+    }
+    producer.shutdown().await;
+    let average = (counted > 0).then(|| sum / f64::from(counted));
+    let shown_average = average.map_or("NaN".to_owned(), |average| format!("{average:.2}"));
+    let report = Report::default().columns(
+        &sends,
+        &[
+            ("#Broker Name", "broker", |(q, ..)| same(&*q.broker_name)),
+            ("#QID", "queueId", |(q, ..)| same(q.queue_id)),
+            ("#Send Result", "sent", |(_, done, _)| same(*done)),
+            ("#RT", "rtMs", |(.., rt)| shown(*rt, format!("{rt:.0}"))),
+        ],
+    );
+    Ok(report
+        .wrap_json(|sends| json!({ "sends": sends, "averageMs": average }))
+        .line(format!("Avg RT: {shown_average}"))
+        .missing(missing))
+}
+
+async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
+    refuse_without(
+        args.machine_room.is_some() && !args.print_log,
+        "--machine-room",
+        "--print-log true",
+    )?;
+    repeat(cx, Some(args.interval), args.times, || round(cx, args)).await
+}
+
+/// Measures all brokers once.
+async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
+    let amount = args.amount;
+    let room = args.machine_room.as_deref().unwrap_or("noname");
+    let places = cx.masters(args.cluster.as_deref()).await?;
+    let producer = producer(cx).await?;
+    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    for place in &places {
+        let queues = own_queues(&producer, &place.broker).await;
+        let (mut done, mut failed, mut sum) = (0u32, 0u32, 0.0);
+        match queues {
+            Ok(queues) => {
+                for (at, queue) in queues.iter().cycle().take(amount).enumerate() {
+                    let (sent, rt) = probe(&producer, queue, args.size).await;
+                    match sent {
+                        Ok(_) => done += 1,
+                        Err(error) => {
+                            if failed == 0 {
+                                missing.push(format!("{}: {error}", place.broker));
+                            }
+                            failed += 1;
+                        }
+                    }
+                    if at > 0 || amount == 1 {
+                        sum += rt;
+                    }
+                }
+            }
+            Err(failure) => missing.push(format!("{}: {}", place.broker, failure.describe())),
+        }
+        let counted = (amount as f64 - 1.0).max(1.0);
+        let rt = sum / counted;
+        let now = crate::output::text::now_ms();
+        rows.push((place, rt, done, failed, now));
+    }
+    producer.shutdown().await;
+    let report = Report::default().columns(
+        &rows,
+        &[
+            ("#Cluster Name", "cluster", |(p, ..)| same(&*p.cluster)),
+            ("#Broker Name", "broker", |(p, ..)| same(&*p.broker)),
+            ("#RT", "rtMs", |(_, rt, ..)| shown(*rt, format!("{rt:.2}"))),
+            ("#successCount", "sent", |(_, _, done, ..)| same(*done)),
+            ("#failCount", "failed", |(.., failed, _)| same(*failed)),
+        ],
+    );
+    let report = if args.print_log {
+        report
+            .without_text()
+            .lines(rows.iter().map(|(place, rt, .., now)| {
+                let now = crate::output::text::time_or_na(*now);
+                format!("{now}|{room}|{}|{}|{rt:.0}", place.cluster, place.broker)
+            }))
+    } else {
+        report
+    };
+    Ok(report.missing(missing))
+}

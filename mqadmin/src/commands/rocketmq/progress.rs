@@ -1,0 +1,219 @@
+//! The progress of consumer groups: of one group by queue, or of all groups.
+
+use std::collections::BTreeMap;
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::Error;
+use minimq_protocol::body::{MessageQueue, OffsetWrapper};
+use minimq_protocol::name;
+use serde_json::json;
+
+use super::consume_mode;
+use crate::commands::shared::lag_columns::lag_details;
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Sets;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::options::values::refuse_without;
+use crate::output::columns::{Column, json_rows, same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::losses;
+use crate::queries::progress::{GroupProgress, all_groups, group_stats, owners};
+use crate::queries::ranking::Order;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "consumerProgress",
+    about: "Show the lag of all consumer groups, or of one group queue by queue",
+    example: "consumerProgress -g billing",
+    danger: None,
+    run: &Run::of(progress),
+}];
+
+#[derive(Args, Default)]
+pub(crate) struct ConsumerProgressArgs {
+    /// One group, queue by queue; without it all groups
+    #[arg(short, long = "groupName")]
+    group: Option<String>,
+    /// With the client of each queue
+    #[arg(short, long = "showClientIP", default_value = "false", action = Set)]
+    show_client_ip: bool,
+    /// Sorts all groups by name, size (members), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+    /// With -g: only this topic
+    #[arg(short, long = "topicName")]
+    topic: Option<String>,
+    /// With -g: only this cluster's queues
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+impl ConsumerProgressArgs {
+    pub(crate) fn of_group(group: &str, cluster: Option<&str>) -> Self {
+        Self {
+            group: Some(group.to_owned()),
+            cluster: cluster.map(str::to_owned),
+            ..Self::default()
+        }
+    }
+}
+
+pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
+    let shows_clients = args.show_client_ip;
+    let Some(group) = args.group.as_deref() else {
+        refuse_without(shows_clients, "--showClientIP", "--groupName")?;
+        refuse_without(args.topic.is_some(), "--topicName", "--groupName")?;
+        refuse_without(args.cluster.is_some(), "--cluster", "--groupName")?;
+        return progress_of_all(cx, args).await;
+    };
+    if args.sort.is_some() {
+        return Err(Failure::Usage(
+            "--sort sorts the list of all groups: leave out -g".to_owned(),
+        ));
+    }
+    cx.expect_sets_of(&name::retry_topic(group)).await?;
+    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let topic = args.topic.as_deref();
+    if let Some(topic) = topic {
+        cx.admin.topic_route(topic).await?;
+    }
+    let is_wanted = |queue: &MessageQueue| {
+        sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
+    };
+    let stats = group_stats(cx, group, topic).await;
+    // Also if that has failed, because a group without offsets may have lost messages.
+    for loss in losses::of_group(cx, group, args.cluster.as_deref()).await {
+        if topic.is_none_or(|topic| loss.topic == topic) {
+            cx.reach.warn(loss.description);
+        }
+    }
+    let mut stats = stats?;
+    stats.offset_table.retain(|queue, _| is_wanted(queue));
+    let owners = if shows_clients {
+        owners(cx, group).await
+    } else {
+        BTreeMap::new()
+    };
+    let mut received = match cx.admin.received_queues(group).await {
+        Err(Error::GroupNotFound { .. }) => Vec::new(),
+        answer => answer?,
+    };
+    received.retain(|received| is_wanted(&received.queue));
+    received.retain(|one| {
+        one.waiting + one.in_flight > 0 || !one.queue.topic.starts_with(name::RETRY_PREFIX)
+    });
+    // For stock tools, the broker subtracts the lag of such a queue from its end.
+    let oldest = BTreeMap::from_iter(received.iter().map(|one| (&one.queue, one.oldest_offset)));
+    let queues: Vec<_> = stats
+        .offset_table
+        .iter()
+        .map(|(queue, offsets)| QueueProgress {
+            queue,
+            offsets,
+            offset: oldest
+                .get(queue)
+                .copied()
+                .unwrap_or(offsets.consumer_offset),
+            diff: offsets.broker_offset - offsets.consumer_offset,
+            client: owners.get(queue).map(String::as_str),
+        })
+        .collect();
+    let mut columns: Vec<Column<QueueProgress<'_>>> = vec![
+        ("#Topic", "topic", |one| same(&*one.queue.topic)),
+        ("#Broker Name", "broker", |one| {
+            same(&*one.queue.broker_name)
+        }),
+        ("#QID", "queueId", |one| same(one.queue.queue_id)),
+        ("#Broker Offset", "brokerOffset", |one| {
+            same(one.offsets.broker_offset)
+        }),
+        ("#Consumer Offset", "consumerOffset", |one| same(one.offset)),
+        ("", "client", |one| same(one.client)),
+        ("#Diff", "diff", |one| same(one.diff)),
+        ("#LastTime", "lastTime", |one| {
+            let last = one.offsets.last_timestamp;
+            shown(last, text::time_or_na(last))
+        }),
+    ];
+    if shows_clients {
+        // The part of the client id before the @ is the address.
+        let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |one| {
+            same(
+                one.client
+                    .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
+            )
+        });
+        columns.insert(5, ip);
+    }
+    let total: i64 = queues.iter().map(|one| one.diff).sum();
+    let tps = stats.consume_tps;
+    let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
+    let mut report = Report::default().columns(&queues, &columns);
+    if !received.is_empty() {
+        json["received"] = json_rows(&received, consume_mode::COLUMNS);
+        report = report
+            .line("")
+            .line(if dialect::is_plain() {
+                "The group receives single messages:"
+            } else {
+                "It receives single messages:"
+            })
+            .columns(&received, consume_mode::COLUMNS);
+    }
+    // `group describe` has the totals in its first line.
+    if dialect::is_plain() {
+        return Ok(report.with_json(json));
+    }
+    Ok(report
+        .with_json(json)
+        .line("")
+        .line(format!("Consume TPS: {tps:.2}"))
+        .line(format!("Diff Total: {total}")))
+}
+
+/// The progress of a group in a queue.
+struct QueueProgress<'a> {
+    queue: &'a MessageQueue,
+    offsets: &'a OffsetWrapper,
+    offset: i64,
+    diff: i64,
+    client: Option<&'a str>,
+}
+
+async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
+    let order = args.sort.unwrap_or(Order::Name);
+    cx.expect_all_sets(Needs::Master).await?;
+    let (mut groups, missing) = all_groups(cx).await?;
+    order.sort(&mut groups, |one| {
+        (one.clients.len() as i64, one.tps, one.diff)
+    });
+    let mut columns: Vec<Column<GroupProgress>> = vec![
+        ("#Group", "group", |one| same(&*one.group)),
+        ("#Count", "count", |one| same(one.clients.len())),
+        ("#Version", "version", |one| {
+            same(
+                one.newest
+                    .as_ref()
+                    .map_or("OFFLINE", |newest| &newest.version),
+            )
+        }),
+        ("#Type", "type", |one| same(one.kind())),
+        // The message model only applies to push consumers.
+        ("#Model", "model", |one| {
+            let model = one.model.filter(|_| one.kind() == "PUSH");
+            same(model.map(|model| model.to_string()))
+        }),
+        ("#TPS", "tps", |one| {
+            shown(one.tps, format!("{:.0}", one.tps))
+        }),
+        ("#Diff Total", "diffTotal", |one| same(one.diff)),
+    ];
+    columns.extend(lag_details(false));
+    Ok(Report::default()
+        .columns(&groups, &columns)
+        .missing(missing))
+}

@@ -1,0 +1,125 @@
+//! What a terminal shows of `broker replicas` and `broker elections`: one row for each broker.
+
+use minimq_protocol::body::{HaRuntimeInfo, ReplicasInfo};
+
+use crate::output::columns::same;
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+
+/// What is missing at this speed takes so long.
+pub(super) fn time_left(missing: i64, per_second: i64) -> String {
+    match (missing, per_second) {
+        (..=0, _) => String::new(),
+        (_, ..=0) => "?".to_owned(),
+        _ => format!("{} s", missing / per_second + 1),
+    }
+}
+
+/// A copy of a log, as a master or the slave itself reports it.
+struct Replica<'a> {
+    addr: &'a str,
+    master: &'a str,
+    lag_bytes: i64,
+    bytes_per_second: i64,
+}
+
+/// `brokers` has the answer of each address. A master knows only the outgoing ports of its slaves, so their own answers are preferred.
+pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
+    let (mut report, mut rows) = (Report::default(), Vec::new());
+    for (master, info) in brokers.iter().filter(|(_, info)| info.master) {
+        report = report.line(match info.ha_connection_info.len() {
+            0 => format!("Master {master} has no slave."),
+            slaves => format!(
+                "Master {master} has {}, {} in sync.",
+                text::count(slaves, "slave"),
+                info.in_sync_slave_nums
+            ),
+        });
+        rows.extend(info.ha_connection_info.iter().map(|slave| Replica {
+            addr: &slave.addr,
+            master,
+            lag_bytes: slave.diff,
+            bytes_per_second: slave.transferred_byte_in_second,
+        }));
+    }
+    if brokers.iter().any(|(_, info)| !info.master) {
+        rows.clear();
+    }
+    for (addr, info) in brokers {
+        let copy = &info.ha_client_runtime_info;
+        if !info.master {
+            rows.push(Replica {
+                addr,
+                master: copy.master_addr.as_deref().unwrap_or("unknown"),
+                lag_bytes: copy.master_flush_offset - copy.max_offset,
+                bytes_per_second: copy.transferred_byte_in_second,
+            });
+        }
+        if let Some(trouble) = &info.trouble {
+            report = report.painted(Colour::Red, format!("{addr}: {trouble}"));
+        }
+    }
+    if rows.is_empty() {
+        return report;
+    }
+    report.line("").text_columns(
+        &rows,
+        &[
+            ("Slave", |row| same(row.addr)),
+            ("Copies From", |row| same(row.master)),
+            ("Lag", |row| same(text::size(row.lag_bytes.max(0) as u64))),
+            ("Copied/s", |row| {
+                same(text::size(row.bytes_per_second.max(0) as u64))
+            }),
+            ("Time Left", |row| {
+                same(time_left(row.lag_bytes, row.bytes_per_second))
+            }),
+        ],
+    )
+}
+
+pub(super) fn elections<'a>(sets: impl Iterator<Item = &'a ReplicasInfo>) -> Report {
+    let rows = sets.flat_map(|set| {
+        let members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
+        members.map(move |member| (set, member))
+    });
+    Report::default().text_columns(
+        rows,
+        &[
+            ("Set", |(_, member)| same(&*member.broker_name)),
+            ("Epoch", |(set, _)| same(set.master_epoch)),
+            ("ID", |(_, member)| same(member.broker_id)),
+            ("Address", |(_, member)| same(&*member.broker_address)),
+            ("Role", |(set, member)| {
+                same(if set.master_broker_id == Some(member.broker_id) {
+                    "master"
+                } else {
+                    "slave"
+                })
+            }),
+            ("Alive", |(_, member)| {
+                same(if member.alive { "yes" } else { "no" })
+                    .colour_row_if(!member.alive, Colour::Red)
+            }),
+            ("In Sync", |(set, member)| {
+                same(if set.in_sync_replicas.contains(member) {
+                    "yes"
+                } else {
+                    "no"
+                })
+            }),
+        ],
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::time_left;
+
+    #[test]
+    fn the_time_left_is_told_while_something_is_missing() {
+        assert_eq!(time_left(0, 0), "");
+        assert_eq!(time_left(10, 0), "?");
+        assert_eq!(time_left(1000, 100), "11 s");
+    }
+}

@@ -1,0 +1,249 @@
+//! How far the copies of brokers are: a master's slaves, or a slave. Who is in sync, as the name servers know it.
+
+use std::time::Duration;
+
+use clap::Args;
+use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo, ReplicaIdentity, ReplicasInfo};
+use serde_json::{Map, Value};
+
+use super::replica_tables::{self, time_left};
+use crate::commands::shared::formats::value_of;
+use crate::commands::shared::repeat::repeat;
+use crate::connection::context::Context;
+use crate::connection::target::Target;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::options::values::{rounds, seconds};
+use crate::output::columns::same;
+use crate::output::report::{Colour, Report};
+use crate::output::text;
+use crate::queries::answers::is_foreign;
+use crate::queries::replication::leader;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "haStatus",
+        about: "Show how far slaves are behind their masters",
+        example: "haStatus -b broker-a",
+        danger: None,
+        run: &Run::of(async |cx, args: &HaStatusArgs| {
+            repeat(cx, args.interval, args.times, || status(cx, args)).await
+        }),
+    },
+    CommandSpec {
+        name: "getSyncStateSet",
+        about: "Show the masters and in-sync sets that the name servers have agreed on",
+        example: "getSyncStateSet -b broker-a",
+        danger: None,
+        run: &Run::of(async |cx, args: &GetSyncStateSetArgs| {
+            repeat(cx, args.interval, args.times, || in_sync(cx, args)).await
+        }),
+    },
+];
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+#[command(mut_arg("cluster", |arg| arg.help("All masters and slaves of this cluster")))]
+struct HaStatusArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Repeats at this interval, such as 2s
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With --interval: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
+
+#[derive(Args)]
+struct GetSyncStateSetArgs {
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// The broker; without -b and -c: all
+    #[arg(short, long = "brokerName")]
+    broker: Option<String>,
+    /// All brokers of this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "broker")]
+    cluster: Option<String>,
+    /// Repeats at this interval, such as 2s
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With --interval: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
+
+async fn in_sync(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
+    let brokers: Vec<String> = match (args.broker.as_deref(), args.cluster.as_deref()) {
+        (Some(broker), _) => vec![broker.to_owned()],
+        (None, Some(cluster)) => {
+            let places = cx.members(Some(cluster)).await?;
+            places.into_iter().map(|place| place.broker).collect()
+        }
+        (None, None) => Vec::new(),
+    };
+    let leader = leader(cx, args.controllers.as_deref()).await?;
+    let told = cx.admin.in_sync_sets(&leader, &brokers).await?;
+    let sets = &told.replicas_info_table;
+    if let (Some(broker), true) = (args.broker.as_deref(), sets.is_empty()) {
+        return Err(Failure::NotFound(format!(
+            "no broker named {broker} has reported to the name servers"
+        )));
+    }
+    let report = match sets.is_empty() {
+        true => Report::default().line("No broker has reported to the name servers."),
+        false if dialect::is_plain() => replica_tables::elections(sets.values()),
+        false => sets.iter().fold(Report::default(), |report, (name, set)| {
+            in_sync_set(report, name, set)
+        }),
+    };
+    let json = value_of(&told.to_wire());
+    Ok(report.with_json(json.get("replicasInfoTable").cloned().unwrap_or_default()))
+}
+
+/// As the stock tool prints it.
+fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
+    let or_none = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
+    let replica = |one: &ReplicaIdentity| {
+        format!(
+            "ReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
+            one.broker_name, one.broker_id, one.broker_address, one.alive
+        )
+    };
+    let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
+        let lines = members.iter().map(replica);
+        lines
+            .flat_map(|line| [String::new(), format!("{kind}:\t{line}")])
+            .collect()
+    };
+    report
+        .line("")
+        .line(format!("#brokerName\t{name}"))
+        .line(format!(
+            "#MasterBrokerId\t{}",
+            or_none(set.master_broker_id.map(|id| id.to_string()))
+        ))
+        .line(format!(
+            "#MasterAddr\t{}",
+            or_none(set.master_address.clone())
+        ))
+        .line(format!("#MasterEpoch\t{}", set.master_epoch))
+        .line(format!("#SyncStateSetEpoch\t{}", set.sync_state_set_epoch))
+        .line(format!("#SyncStateSetNums\t{}", set.in_sync_replicas.len()))
+        .lines(members("InSyncReplica", &set.in_sync_replicas))
+        .lines(members("NotInSyncReplica", &set.not_in_sync_replicas))
+}
+
+async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
+    let brokers = match args.target.broker.as_deref() {
+        Some(broker) => vec![cx.broker_addr(broker).await?],
+        None => {
+            let places = cx.members(args.target.cluster.as_deref()).await?;
+            places.into_iter().map(|place| place.addr).collect()
+        }
+    };
+    let answers = cx.all(&brokers, |addr| cx.admin.replication(addr)).await;
+    let (mut json, mut states, mut missing) = (Map::new(), Vec::new(), Vec::new());
+    for (addr, answer) in brokers.iter().zip(answers) {
+        match answer {
+            Ok(info) => {
+                json.insert(addr.clone(), value_of(&info.to_wire()));
+                states.push((addr.as_str(), info));
+            }
+            Err(error) if is_foreign(&error) => missing.push(format!(
+                "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
+            )),
+            Err(error) => missing.push(cx.reach.describe(addr, &error.into())),
+        }
+    }
+    let report = if dialect::is_plain() {
+        replica_tables::replicas(&states)
+    } else {
+        stock_report(&states)
+    };
+    Ok(report.with_json(Value::Object(json)).missing(missing))
+}
+
+fn stock_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
+    let mut report = Report::default();
+    for (addr, info) in brokers {
+        report = if info.master {
+            master(report, addr, info)
+        } else {
+            slave(report, addr, &info.ha_client_runtime_info)
+        };
+        if let Some(trouble) = &info.trouble {
+            report = report.painted(Colour::Red, format!("#Trouble\t{trouble}"));
+        }
+    }
+    report
+}
+
+fn master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
+    let slaves = &info.ha_connection_info;
+    let report = report
+        .line("")
+        .line(format!("#MasterAddr\t{addr}"))
+        .line(format!(
+            "#MasterCommitLogMaxOffset\t{}",
+            info.master_commit_log_max_offset
+        ))
+        .line(format!("#SlaveNum\t{}", slaves.len()))
+        .line(format!("#InSyncSlaveNum\t{}", info.in_sync_slave_nums));
+    report.text_columns(
+        slaves,
+        &[
+            ("#SlaveAddr", |one| same(&*one.addr)),
+            ("#SlaveAckOffset", |one| same(one.slave_ack_offset)),
+            ("#Diff", |one| same(one.diff)),
+            ("#TransferSpeed(KB/s)", |one| {
+                same(kilobytes(one.transferred_byte_in_second))
+            }),
+            ("#Status", |one| {
+                same(if one.in_sync { "OK" } else { "Fall Behind" })
+                    .colour_row_if(!one.in_sync, Colour::Yellow)
+            }),
+            ("#TransferFromWhere", |one| same(one.transfer_from_where)),
+            ("#TimeLeft", |one| {
+                same(time_left(one.diff, one.transferred_byte_in_second))
+            }),
+        ],
+    )
+}
+
+fn slave(report: Report, addr: &str, copy: &HaClientRuntimeInfo) -> Report {
+    let missing = (copy.master_flush_offset - copy.max_offset).max(0);
+    let mut report = report
+        .line("")
+        .line(format!("#SlaveAddr\t{addr}"))
+        .line(format!(
+            "#MasterAddr\t{}",
+            copy.master_addr.as_deref().unwrap_or("unknown")
+        ))
+        .line(format!("#CommitLogMaxOffset\t{}", copy.max_offset))
+        .line(format!(
+            "#TransferSpeed(KB/s)\t{}",
+            kilobytes(copy.transferred_byte_in_second)
+        ))
+        .line(format!(
+            "#LastReadTime\t{}",
+            text::time_or_na(copy.last_read_timestamp)
+        ))
+        .line(format!(
+            "#LastWriteTime\t{}",
+            text::time_or_na(copy.last_write_timestamp)
+        ))
+        .line(format!("#MasterFlushOffset\t{}", copy.master_flush_offset))
+        .line(format!("#Diff\t{missing}"));
+    let left = time_left(missing, copy.transferred_byte_in_second);
+    if !left.is_empty() {
+        report = report.line(format!("#TimeLeft\t{left}"));
+    }
+    report
+}
+
+fn kilobytes(bytes: i64) -> String {
+    format!("{:.2}", bytes as f64 / 1024.0)
+}

@@ -1,0 +1,114 @@
+//! Sends single messages, as the stock tool does.
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::{SendReceipt, SendStatus};
+use minimq_protocol::body::MessageQueue;
+use serde_json::{Value, json};
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::operations::sending::{Sent, TextMessage};
+use crate::options::values::{FreeText, OrEmpty, integer};
+use crate::output::columns::same;
+use crate::output::report::Report;
+use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "sendMessage",
+    about: "Send one message to a topic, and show where it was stored",
+    example: "sendMessage -t Orders -p hello -c TagA -k order-17",
+    danger: None,
+    run: &Run::of(send),
+}];
+
+#[derive(Args)]
+struct SendMessageArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The body, UTF-8
+    #[arg(short = 'p', long)]
+    body: FreeText,
+    /// The key
+    #[arg(short, long)]
+    key: Option<OrEmpty>,
+    /// The tag
+    #[arg(short = 'c', long)]
+    tags: Option<OrEmpty>,
+    /// The broker's name
+    #[arg(short, long)]
+    broker: Option<String>,
+    /// The queue, with -b
+    #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// Writes a trace of it too
+    #[arg(short, long = "msgTraceEnable", default_value = "false", action = Set)]
+    msg_trace_enable: bool,
+}
+
+/// The name that the stock tool has for this status.
+pub(crate) fn status_name(status: SendStatus) -> &'static str {
+    match status {
+        SendStatus::Stored => "SEND_OK",
+        SendStatus::FlushTimeout => "FLUSH_DISK_TIMEOUT",
+        SendStatus::SlaveTimeout => "FLUSH_SLAVE_TIMEOUT",
+        SendStatus::NoSlave => "SLAVE_NOT_AVAILABLE",
+    }
+}
+
+/// The result of a send as JSON.
+pub(crate) fn receipt_json(receipt: &SendReceipt) -> Value {
+    json!({
+        "broker": receipt.queue.broker_name, "queueId": receipt.queue.queue_id, "status": status_name(receipt.status),
+        "id": receipt.id, "offsetId": receipt.offset_id, "queueOffset": receipt.queue_offset,
+    })
+}
+
+pub(crate) fn chosen_queue(
+    topic: &str,
+    broker: Option<&str>,
+    queue_id: Option<i32>,
+) -> Result<Option<MessageQueue>, Failure> {
+    if queue_id.is_some() && broker.is_none() {
+        return Err(Failure::Usage(
+            "Broker name must be set if the queue is chosen!".to_owned(),
+        ));
+    }
+    Ok(broker.map(|broker| MessageQueue::new(topic, broker, queue_id.unwrap_or(0))))
+}
+
+async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
+    let message = TextMessage {
+        topic: &args.topic,
+        body: &args.body,
+        keys: args.key.as_deref().unwrap_or_default(),
+        tag: args.tags.as_deref().unwrap_or_default(),
+        queue: chosen_queue(&args.topic, args.broker.as_deref(), args.queue_id)?,
+        is_traced: args.msg_trace_enable,
+    };
+    let Some(Sent {
+        receipt,
+        trace_error,
+    }) = message.send(cx).await?
+    else {
+        let bytes = text::count(message.body.len(), "byte");
+        return Ok(Report::done(format!(
+            "would send {bytes} to {}",
+            message.topic
+        )));
+    };
+    let report = Report::new(receipt_json(&receipt)).text_columns(
+        [&receipt],
+        &[
+            ("#Broker Name", |sent| same(&*sent.queue.broker_name)),
+            ("#QID", |sent| same(sent.queue.queue_id)),
+            ("#Send Result", |sent| same(status_name(sent.status))),
+            ("#MsgId", |sent| same(&*sent.id)),
+        ],
+    );
+    let untraced =
+        trace_error.map(|error| format!("the message is sent, its trace is not: {error}"));
+    Ok(report.missing(untraced))
+}

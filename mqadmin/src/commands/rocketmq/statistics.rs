@@ -1,0 +1,202 @@
+//! Statistics of brokers: the lag of groups, and the rates of topics and groups.
+
+use std::time::Duration;
+
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::Error;
+use minimq_common::acl::internal::is_topic_of_group;
+use serde_json::{Value, json};
+
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::options::values::integer;
+use crate::output::columns::{same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::progress::behind;
+use crate::queries::ranking::Order;
+use crate::queries::statistics::{Rate, masters_of, rate};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "brokerConsumeStats",
+        about: "Show the lag of every group on one broker, queue by queue",
+        example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
+        danger: None,
+        run: &Run::of(consume_stats),
+    },
+    CommandSpec {
+        name: "statsAll",
+        about: "Show how fast each topic is written, and how fast each group reads it",
+        example: "statsAll -t Orders",
+        danger: None,
+        run: &Run::of(stats_all),
+    },
+];
+
+#[derive(Args)]
+struct BrokerConsumeStatsArgs {
+    /// The broker, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: String,
+    /// Time for the request, ms [default: 50000]
+    #[arg(short, long = "timeoutMillis", value_parser = integer::<u64>)]
+    timeout_millis: Option<u64>,
+    /// Smallest difference shown
+    #[arg(short, long, default_value = "0", value_parser = integer::<i64>)]
+    level: i64,
+    /// Ordered topics only
+    #[arg(short, long, default_value = "false", action = Set)]
+    order: bool,
+}
+
+#[derive(Args)]
+struct StatsAllArgs {
+    /// Only topics with messages in the last day
+    #[arg(short, long = "activeTopic")]
+    active_topic: bool,
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Sorts by name, size (messages of the last day), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+}
+
+async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
+    let timeout = args.timeout_millis.unwrap_or(50_000);
+    // This request gets three times the time limit of others.
+    let admin = cx.admin.clone().timeout(Duration::from_millis(timeout) / 3);
+    let stats = admin.broker_consume_stats(&addr, args.order).await?;
+    let groups = stats.consume_stats_list.iter().flatten();
+    let queues = groups.flat_map(|(group, tables)| {
+        let tables = tables.iter().flat_map(|table| &table.offset_table);
+        tables.map(move |(queue, offsets)| (group, queue, offsets))
+    });
+    // Skip queues that were never consumed, because they have no time.
+    let queues: Vec<_> = queues
+        .filter(|(_, _, offsets)| behind(offsets) >= args.level && offsets.last_timestamp > 0)
+        .collect();
+    Ok(Report::default()
+        .columns(
+            &queues,
+            &[
+                ("#Topic", "topic", |(_, q, _)| same(&*q.topic)),
+                ("#Group", "group", |(group, ..)| same(&***group)),
+                ("#Broker Name", "broker", |(_, q, _)| same(&*q.broker_name)),
+                ("#QID", "queueId", |(_, q, _)| same(q.queue_id)),
+                ("#Broker Offset", "brokerOffset", |(.., o)| {
+                    same(o.broker_offset)
+                }),
+                ("#Consumer Offset", "consumerOffset", |(.., o)| {
+                    same(o.consumer_offset)
+                }),
+                ("#Diff", "diff", |(.., o)| same(behind(o))),
+                ("#LastTime", "lastTime", |(.., o)| {
+                    shown(o.last_timestamp, text::time(o.last_timestamp))
+                }),
+            ],
+        )
+        .wrap_json(|queues| json!({ "queues": queues, "diffTotal": stats.total_diff }))
+        .line("")
+        .line(format!("Diff Total: {}", stats.total_diff)))
+}
+
+/// The statistics of a topic for one group.
+struct TopicInGroup {
+    group: String,
+    diff: Option<i64>,
+    out: Rate,
+}
+
+async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<TopicInGroup>), Error> {
+    let masters = masters_of(cx, topic).await?;
+    let incoming = rate(cx, &masters, "TOPIC_PUT_NUMS", topic).await;
+    let mut groups = Vec::new();
+    let mut names = cx.admin.groups_of_topic(topic).await?;
+    names.sort();
+    for group in names {
+        let key = format!("{topic}@{group}");
+        let out = rate(cx, &masters, "GROUP_GET_NUMS", &key).await;
+        let stats = cx.admin.consume_stats(&group, Some(topic)).await.ok();
+        let diff = stats.map(|stats| {
+            let offsets = stats.offset_table.values();
+            offsets.map(behind).sum()
+        });
+        groups.push(TopicInGroup { group, diff, out });
+    }
+    Ok((incoming, groups))
+}
+
+async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
+    let order = args.sort.unwrap_or(Order::Name);
+    let topics = match args.topic.as_deref() {
+        Some(topic) => {
+            cx.admin.topic_route(topic).await?;
+            vec![topic.to_owned()]
+        }
+        None => {
+            let mut topics = cx.admin.topics().await?;
+            topics.retain(|topic| !is_topic_of_group(topic));
+            topics.sort();
+            topics
+        }
+    };
+    cx.expect_all_sets(Needs::Master).await?;
+    let answers = cx.all(&topics, |topic| stats_of_topic(cx, topic)).await;
+    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    for (topic, answer) in topics.iter().zip(answers) {
+        let (incoming, groups) = match answer {
+            Ok(found) => found,
+            // The list contains names of clusters, which have no route.
+            Err(Error::TopicNotFound { .. }) if args.topic.is_none() => continue,
+            Err(error) => {
+                missing.push(format!("{topic}: {error}"));
+                continue;
+            }
+        };
+        let out: i64 = groups.iter().map(|one| one.out.day).sum();
+        if args.active_topic && incoming.day + out == 0 {
+            continue;
+        }
+        if groups.is_empty() {
+            rows.push((topic, incoming, None));
+        }
+        rows.extend(groups.into_iter().map(|one| (topic, incoming, Some(one))));
+    }
+    order.sort(&mut rows, |(_, incoming, one)| {
+        let lag = one.as_ref().and_then(|one| one.diff);
+        (incoming.day, incoming.tps, lag.unwrap_or(0))
+    });
+    let report = Report::default().columns(
+        &rows,
+        &[
+            ("#Topic", "topic", |(topic, ..)| same(topic.as_str())),
+            ("#Consumer Group", "group", |(.., one)| {
+                same(one.as_ref().map(|one| &*one.group))
+            }),
+            ("#Accumulation", "accumulation", |(.., one)| {
+                let diff = one.as_ref().map_or(Some(0), |one| one.diff);
+                shown(diff, diff.map_or("N/A".to_owned(), |diff| diff.to_string()))
+            }),
+            ("#InTPS", "inTps", |(_, incoming, _)| {
+                shown(incoming.tps, format!("{:.2}", incoming.tps))
+            }),
+            ("#OutTPS", "outTps", |(.., one)| match one {
+                Some(one) => shown(one.out.tps, format!("{:.2}", one.out.tps)),
+                None => same(Value::Null),
+            }),
+            ("#InMsg24Hour", "inDay", |(_, incoming, _)| {
+                same(incoming.day)
+            }),
+            ("#OutMsg24Hour", "outDay", |(.., one)| match one {
+                Some(one) => same(one.out.day),
+                None => shown(Value::Null, "NO_CONSUMER"),
+            }),
+        ],
+    );
+    Ok(report.missing(missing))
+}

@@ -1,0 +1,548 @@
+//! Creates, changes, deletes and shows topics.
+
+use clap::{Args, ValueEnum};
+use minimq_client::Error;
+use minimq_common::acl::internal::is_topic_of_group;
+use minimq_protocol::body::{Attributes, TopicConfig};
+use minimq_protocol::perm;
+use serde_json::json;
+
+use crate::commands::shared::topic_stats::list_topics;
+use crate::connection::target::{Sets, Target};
+use crate::operations::catalog::topics::PlacedTopic;
+use crate::operations::order_config::check_queues;
+use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic, permission};
+use crate::options::values::{refuse_without, variant};
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::columns::{same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::body_text::json_of;
+use crate::queries::ranking::Order;
+use crate::queries::topics::is_of_users;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "updateTopic",
+        about: "Create a topic, or change its queue counts and other settings",
+        example: "updateTopic -c DefaultCluster -t Orders -r 8 -w 8",
+        danger: None,
+        run: &Run::of(update),
+    },
+    CommandSpec {
+        name: "deleteTopic",
+        about: "Remove a topic from a cluster's masters and from the name servers",
+        example: "deleteTopic -c DefaultCluster -t Orders",
+        danger: Some("deletes the topic and all its queues"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "updateTopicPerm",
+        about: "Make a topic read-only, write-only, or readable and writable",
+        example: "updateTopicPerm -c DefaultCluster -t Orders -p 4",
+        danger: None,
+        run: &Run::of(update_permission),
+    },
+    CommandSpec {
+        name: "topicRoute",
+        about: "Show which brokers serve a topic, and with how many queues",
+        example: "topicRoute -t Orders -l",
+        danger: None,
+        run: &Run::of(route),
+    },
+    CommandSpec {
+        name: "topicStatus",
+        about: "Show the minimum and maximum offset of each queue of a topic",
+        example: "topicStatus -t Orders",
+        danger: None,
+        run: &Run::of(status),
+    },
+    CommandSpec {
+        name: "topicClusterList",
+        about: "List the clusters that have a topic",
+        example: "topicClusterList -t Orders",
+        danger: None,
+        run: &Run::of(clusters),
+    },
+    CommandSpec {
+        name: "topicList",
+        about: "List the topics; on a terminal with their size and lag",
+        example: "topicList --sort lag",
+        danger: None,
+        run: &Run::of(list),
+    },
+    CommandSpec {
+        name: "updateOrderConf",
+        about: "Set, show or delete the fixed list of queues of an ordered topic",
+        example: "updateOrderConf -t Orders -m put -v broker-a:4",
+        danger: None,
+        run: &Run::of(order),
+    },
+];
+
+#[derive(Args)]
+struct UpdateTopicArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    #[command(flatten)]
+    update: TopicUpdate<'static>,
+}
+
+#[derive(Args)]
+struct DeleteTopicArgs {
+    /// The cluster
+    #[arg(short, long = "clusterName")]
+    cluster: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct UpdateTopicPermArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// 2 write, 4 read, 6 both
+    #[arg(short, long, value_parser = permission)]
+    perm: i32,
+}
+
+#[derive(Args)]
+struct TopicRouteArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// A table instead of JSON
+    #[arg(short, long)]
+    list: bool,
+}
+
+#[derive(Args)]
+struct TopicStatusArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only this cluster's queues
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct TopicClusterListArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct TopicListArgs {
+    /// With clusters and consumer groups
+    #[arg(short, long = "clusterModel")]
+    cluster_model: bool,
+    /// On a terminal, prints what pipes get: all names, also of system, retry and dead-letter topics
+    #[arg(long)]
+    all: bool,
+    /// Adds figures, and sorts by name, size (bytes on a terminal, otherwise messages), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+}
+
+#[derive(Args)]
+struct UpdateOrderConfArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// put, get or delete
+    #[arg(short, long, value_parser = variant::<Method>)]
+    method: Method,
+    /// For put: broker:queues, several with ;
+    #[arg(short = 'v', long = "orderConf")]
+    order_conf: Option<String>,
+}
+
+fn describe(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
+    let attributes = attributes.map(|all| {
+        let pairs = Vec::from_iter(all.iter().map(|(key, value)| format!("{key}={value}")));
+        format!(", attributes={{{}}}", pairs.join(", "))
+    });
+    format!(
+        "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, order={}{}]",
+        topic.topic_name,
+        topic.read_queue_nums,
+        topic.write_queue_nums,
+        perm::text(topic.perm),
+        topic.topic_filter_type,
+        topic.topic_sys_flag,
+        topic.order,
+        attributes.unwrap_or_default()
+    )
+}
+
+async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
+    let update = TopicUpdate {
+        name: &args.topic,
+        ..args.update.clone()
+    };
+    let done = update.run(cx, &args.target).await?;
+    let addrs = Vec::from_iter(done.stored.iter().map(|stored| &stored.addr));
+    let order = done.order.map(|OrderChange { value, replaces }| {
+        let scope = if replaces { "cluster" } else { "broker" };
+        format!("set {scope} orderConf. isOrder=true, orderConf=[{value}]")
+    });
+    let last = done
+        .stored
+        .last()
+        .map(|stored| describe(&stored.topic, stored.attributes.as_ref()));
+    Ok(
+        Report::new(json!({ "topic": args.topic, "brokers": addrs }))
+            .lines(
+                addrs
+                    .iter()
+                    .map(|addr| format!("create topic to {addr} success.")),
+            )
+            .lines(order)
+            .lines(last)
+            .missing(done.missing),
+    )
+}
+
+async fn delete(cx: &Context, args: &DeleteTopicArgs) -> Outcome {
+    let done = delete_topic(cx, &args.topic, &args.cluster).await?;
+    let json = json!({ "topic": args.topic, "cluster": args.cluster, "brokers": done.brokers });
+    Ok(Report::new(json)
+        .lines(deletion_lines(&done))
+        .with_warnings(done.warning)
+        .missing(done.missing))
+}
+
+pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
+    let mut places = match &done.whole_cluster {
+        Some(cluster) => vec![format!("cluster [{cluster}]")],
+        None => done
+            .brokers
+            .iter()
+            .map(|addr| format!("broker [{addr}]"))
+            .collect(),
+    };
+    places.extend(done.at_name_servers.then(|| "NameServer".to_owned()));
+    places
+        .iter()
+        .map(|place| format!("delete topic [{}] from {place} success.", done.topic))
+        .collect()
+}
+
+async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome {
+    let (name, wanted) = (&args.topic, args.perm);
+    if let Some(before) = PlacedTopic::read(cx, &args.target, name).await? {
+        return update_permission_in_catalog(cx, args, &before).await;
+    }
+    cx.admin.topic_route(name).await?;
+    let brokers = args.target.masters(cx).await?;
+    let update = TopicUpdate {
+        name,
+        perm: Some(wanted),
+        patch: true,
+        ..TopicUpdate::default()
+    };
+    update.guard_patch(cx, &brokers).await?;
+    let (done, mut missing) = cx
+        .each(&brokers, |addr| async move {
+            let Some(topic) = cx.admin.topic_config(addr, name).await? else {
+                return Ok(None);
+            };
+            let before = topic.perm;
+            let now = TopicConfig {
+                perm: wanted,
+                ..topic
+            };
+            if before != wanted {
+                cx.admin.create_topic(addr, &now).await?;
+            }
+            Ok::<_, Error>(Some((before, now)))
+        })
+        .await?;
+    let (mut changed, mut last) = (Vec::new(), None);
+    for (addr, outcome) in done {
+        let Some((before, now)) = outcome else {
+            missing.push(format!("topic {name} is not at {addr}"));
+            continue;
+        };
+        changed.push((addr, before));
+        if before != wanted && args.target.broker.is_some() {
+            last = Some(format!("{}.", describe(&now, None)));
+        }
+    }
+    if changed.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "topic {name} is not on any of {}",
+            brokers.join(", ")
+        )));
+    }
+    let report = permission_report(args, &changed);
+    Ok(report.lines(last).missing(missing))
+}
+
+async fn update_permission_in_catalog(
+    cx: &Context,
+    args: &UpdateTopicPermArgs,
+    before: &PlacedTopic,
+) -> Outcome {
+    let (name, wanted) = (&args.topic, args.perm);
+    let update = TopicUpdate {
+        name,
+        perm: Some(wanted),
+        patch: true,
+        only_existing: true,
+        ..TopicUpdate::default()
+    };
+    let done = update.run(cx, &args.target).await?;
+    let changed = Vec::from_iter(before.copies.iter().filter_map(|(set, topic)| {
+        let addr = before.master_of(set)?;
+        let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
+        is_stored.then_some((addr.as_str(), topic.perm))
+    }));
+    Ok(permission_report(args, &changed).missing(done.missing))
+}
+
+/// `changed` has the address of each broker, and the permission that it had.
+fn permission_report(args: &UpdateTopicPermArgs, changed: &[(&str, i32)]) -> Report {
+    let now = args.perm;
+    let json = changed
+        .iter()
+        .map(|(addr, before)| json!({ "broker": addr, "before": before, "now": now }));
+    let lines = changed.iter().map(|(addr, before)| match *before == now {
+        true => "new perm equals to the old one!".to_owned(),
+        false => format!("update topic perm from {before} to {now} in {addr} success."),
+    });
+    Report::new(json!({ "topic": args.topic, "changed": Vec::from_iter(json) })).lines(lines)
+}
+
+async fn route(cx: &Context, args: &TopicRouteArgs) -> Outcome {
+    let route = cx.admin.topic_route(&args.topic).await?.data;
+    let json = json_of(&route);
+    if !args.list {
+        let text = serde_json::to_string_pretty(&json).unwrap_or_default();
+        return Ok(Report::new(json).paragraph(&text));
+    }
+    let mut rows = Vec::new();
+    for queues in &route.queue_datas {
+        let broker = route
+            .broker_datas
+            .iter()
+            .find(|b| b.broker_name == queues.broker_name);
+        let addresses = broker.map(|b| {
+            let list: Vec<String> = b
+                .broker_addrs
+                .iter()
+                .map(|(id, addr)| format!("{id}={addr}"))
+                .collect();
+            format!("{{{}}}", list.join(", "))
+        });
+        rows.push(RouteRow {
+            cluster: broker.and_then(|b| b.cluster.clone()),
+            broker: queues.broker_name.clone(),
+            addresses,
+            reads: queues.read_queue_nums,
+            writes: queues.write_queue_nums,
+            perm: Some(queues.perm),
+        });
+    }
+    rows.push(RouteRow {
+        cluster: Some("Total:".to_owned()),
+        broker: rows.len().to_string(),
+        addresses: None,
+        reads: rows.iter().map(|row| row.reads).sum(),
+        writes: rows.iter().map(|row| row.writes).sum(),
+        perm: None,
+    });
+    Ok(Report::new(json).text_columns(
+        rows,
+        &[
+            ("#ClusterName", |row| same(row.cluster.as_deref())),
+            ("#BrokerName", |row| same(&*row.broker)),
+            ("#BrokerAddrs", |row| same(row.addresses.as_deref())),
+            ("#ReadQueue", |row| same(row.reads)),
+            ("#WriteQueue", |row| same(row.writes)),
+            ("#Perm", |row| same(row.perm)),
+        ],
+    ))
+}
+
+/// A row of `topicRoute --list`: one broker, or the total of all.
+struct RouteRow {
+    cluster: Option<String>,
+    broker: String,
+    addresses: Option<String>,
+    reads: i32,
+    writes: i32,
+    perm: Option<i32>,
+}
+
+async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
+    cx.expect_sets_of(&args.topic).await?;
+    let stats = cx.admin.topic_stats(&args.topic).await?;
+    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let queues: Vec<_> = stats
+        .offset_table
+        .into_iter()
+        .filter(|(queue, _)| sets.contains(&queue.broker_name))
+        .collect();
+    Ok(Report::default().columns(
+        &queues,
+        &[
+            ("#Broker Name", "broker", |(q, _)| same(&*q.broker_name)),
+            ("#QID", "queueId", |(q, _)| same(q.queue_id)),
+            ("#Min Offset", "minOffset", |(_, o)| same(o.min_offset)),
+            ("#Max Offset", "maxOffset", |(_, o)| same(o.max_offset)),
+            ("#Last Updated", "lastUpdated", |(_, o)| {
+                let last = o.last_update_timestamp;
+                shown(last, text::time(last))
+            }),
+        ],
+    ))
+}
+
+async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
+    let clusters = cx.admin.clusters_of_topic(&args.topic).await?;
+    let report = Report::new(json!(clusters));
+    Ok(clusters
+        .iter()
+        .fold(report, |report, cluster| report.line(cluster)))
+}
+
+async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
+    let mut topics = cx.admin.topics().await?;
+    topics.sort();
+    let all = args.all || !cx.is_on_terminal();
+    let places = if all {
+        Vec::new()
+    } else {
+        cx.places(None).await?
+    };
+    let shown = |topic: &String| all || is_of_users(topic, &places);
+    if let Some(order) = args.sort {
+        if args.cluster_model {
+            return Err(Failure::Usage("give either --sort or -c".to_owned()));
+        }
+        topics.retain(shown);
+        return list_topics(cx, &topics, order).await;
+    }
+    if !args.cluster_model {
+        if all {
+            return Ok(Report::new(json!(topics)).lines(topics));
+        }
+        topics.retain(shown);
+        let hint = topics.is_empty().then(|| {
+            "There are only topics that brokers make for themselves; --all shows them.".to_owned()
+        });
+        return Ok(list_topics(cx, &topics, Order::Name).await?.lines(hint));
+    }
+    topics.retain(|topic| !is_topic_of_group(topic));
+    let answers = cx
+        .all(&topics, |topic| async move {
+            let clusters = cx.admin.clusters_of_topic(topic).await?;
+            let groups = cx.admin.groups_of_topic(topic).await;
+            Ok::<_, Error>((clusters, groups))
+        })
+        .await;
+    let (mut rows, mut json, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    for (topic, answer) in topics.iter().zip(answers) {
+        let (clusters, groups) = match answer {
+            Ok(found) => found,
+            // The list contains names of clusters, which have no route.
+            Err(Error::TopicNotFound { .. }) => continue,
+            Err(error) => {
+                missing.push(format!("{topic}: {error}"));
+                continue;
+            }
+        };
+        let groups = groups.unwrap_or_else(|error| {
+            missing.push(format!("{topic}: {error}"));
+            Vec::new()
+        });
+        for cluster in &clusters {
+            json.push(json!({ "cluster": cluster, "topic": topic, "groups": groups }));
+            if !shown(topic) {
+                continue;
+            }
+            let mut groups = groups.clone();
+            if groups.is_empty() {
+                groups.push(String::new());
+            }
+            rows.extend(
+                groups
+                    .into_iter()
+                    .map(|group| (cluster.clone(), topic.clone(), group)),
+            );
+        }
+    }
+    Ok(Report::new(json.into())
+        .text_columns(
+            rows,
+            &[
+                ("#Cluster Name", |(cluster, _, _)| same(&**cluster)),
+                ("#Topic", |(_, topic, _)| same(&**topic)),
+                ("#Consumer Group", |(_, _, group)| same(&**group)),
+            ],
+        )
+        .missing(missing))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Method {
+    Put,
+    Get,
+    Delete,
+}
+
+async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
+    let topic = &args.topic;
+    refuse_without(
+        args.order_conf.is_some() && args.method != Method::Put,
+        "--orderConf",
+        "--method put",
+    )?;
+    match args.method {
+        Method::Get => {
+            let conf = cx.admin.order_config(topic).await?.ok_or_else(|| {
+                Failure::NotFound(format!("topic {topic} has no order configuration"))
+            })?;
+            Ok(
+                Report::new(json!({ "topic": topic, "orderConf": conf })).line(format!(
+                    "get orderConf success. topic=[{topic}], orderConf=[{conf}]"
+                )),
+            )
+        }
+        Method::Put => {
+            let conf = args
+                .order_conf
+                .as_deref()
+                .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
+            check_queues(cx, topic, conf).await?;
+            cx.admin.set_order_config(topic, conf, true).await?;
+            let stored = cx.admin.order_config(topic).await?;
+            Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
+                None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
+                Some(stored) => Report::done(format!("another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"))
+                    .missing([format!(
+                        "{stored} was stored, because draining and retired sets take no messages, and the same parts in another order would move keys"
+                    )]),
+            })
+        }
+        Method::Delete => {
+            cx.admin.delete_order_config(topic).await?;
+            Ok(Report::done(format!(
+                "delete orderConf success. topic=[{topic}]"
+            )))
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Shows message traces: who sent a message, who consumed it, and how long that took.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::options::period::StockPeriod;
+use crate::options::values::within;
+use crate::output::columns::same;
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "queryMsgTraceById",
+    about: "Show who sent and who consumed a traced message, and when",
+    example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",
+    danger: None,
+    run: &Run::of(query),
+}];
+
+#[derive(Args)]
+#[command(mut_arg("end", |arg| arg.help("Stored not after")))]
+struct QueryMsgTraceByIdArgs {
+    /// The client's id
+    #[arg(short, long = "msgId")]
+    id: String,
+    /// The topic traces are in
+    #[arg(short, long = "traceTopic", default_value = TRACE_TOPIC)]
+    trace_topic: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Most trace messages read at each broker
+    #[arg(short = 'c', long = "maxNum", default_value_t = MAX_TRACES, value_parser = within(1..=10_000))]
+    max_num: i32,
+}
+
+fn outcome(success: bool) -> String {
+    if success { "success" } else { "failed" }.to_owned()
+}
+
+async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
+    let id = &args.id;
+    let trace = trace_of(
+        cx,
+        &args.trace_topic,
+        id,
+        args.period.checked()?,
+        args.max_num,
+    )
+    .await?;
+    let sends = trace.sends.iter().map(|send| {
+        json!({
+            "group": send.group, "topic": send.topic, "tags": send.tags, "keys": send.keys, "clientHost": send.client_host,
+            "storeHost": send.store_host, "time": send.time, "costMs": send.cost_ms, "success": send.success,
+        })
+    });
+    let consumptions = trace.consumptions.iter().map(|one| {
+        json!({
+            "group": one.group, "clientHost": one.client_host, "time": one.time,
+            "costMs": (one.cost_ms >= 0).then_some(one.cost_ms), "success": one.success, "retries": one.retries,
+        })
+    });
+    let json = json!({
+        "id": id, "sends": sends.collect::<Vec<_>>(), "consumptions": consumptions.collect::<Vec<_>>(),
+    });
+    let mut report = Report::new(json);
+    if !trace.sends.is_empty() {
+        report = report
+            .text_columns(
+                &trace.sends,
+                &[
+                    ("#Type", |_| same("Pub")),
+                    ("#ProducerGroup", |send| same(&*send.group)),
+                    ("#ClientHost", |send| same(&*send.client_host)),
+                    ("#SendTime", |send| same(text::time_or_na(send.time))),
+                    ("#CostTimes", |send| same(format!("{}ms", send.cost_ms))),
+                    ("#Status", |send| same(outcome(send.success))),
+                ],
+            )
+            .line("");
+    }
+    let mut groups: Vec<&str> = trace
+        .consumptions
+        .iter()
+        .map(|c| c.group.as_str())
+        .collect();
+    groups.sort_unstable();
+    groups.dedup();
+    for group in groups {
+        let own = trace.consumptions.iter().filter(|c| c.group == group);
+        report = report
+            .text_columns(
+                own,
+                &[
+                    ("#Type", |_| same("Sub")),
+                    ("#ConsumerGroup", |one| same(&*one.group)),
+                    ("#ClientHost", |one| same(&*one.client_host)),
+                    ("#ConsumerTime", |one| same(text::time_or_na(one.time))),
+                    ("#CostTimes", |one| match one.cost_ms {
+                        ..0 => same("N/A"),
+                        ms => same(format!("{ms}ms")),
+                    }),
+                    ("#Status", |one| same(outcome(one.success))),
+                ],
+            )
+            .line("");
+    }
+    Ok(report)
+}

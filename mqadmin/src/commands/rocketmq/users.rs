@@ -1,0 +1,291 @@
+//! The users of ACL 2.0, with the commands and options of the stock tool of 5.5.
+
+use clap::Args;
+use minimq_client::Error;
+use minimq_protocol::body::UserInfo;
+use minimq_protocol::internal::catalog::setting::Kind;
+use serde_json::json;
+
+use super::acl_accounts::read_secret;
+use super::user_copies::{Direction, copy_users};
+use crate::commands::minimq::broker_internals::parts;
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::connection::target::Target;
+use crate::dialect;
+use crate::failure::Failure;
+use crate::failure::cause::is_denied;
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
+use crate::options::values::List;
+use crate::output::columns::same;
+use crate::output::report::Report;
+use crate::queries::replication::absent_members;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "createUser",
+        about: "Create a user on brokers",
+        example: "createUser -c DefaultCluster -u billing -p secret123",
+        danger: None,
+        run: &Run::of(create),
+    },
+    CommandSpec {
+        name: "updateUser",
+        about: "Change the password, type or status of a user",
+        example: "updateUser -c DefaultCluster -u billing -s disable",
+        danger: None,
+        run: &Run::of(update),
+    },
+    CommandSpec {
+        name: "deleteUser",
+        about: "Remove a user and its policies from brokers",
+        example: "deleteUser -c DefaultCluster -u billing",
+        danger: Some("deletes the user and its policies"),
+        run: &Run::of(delete),
+    },
+    CommandSpec {
+        name: "getUser",
+        about: "Show the type and status of a user",
+        example: "getUser -c DefaultCluster -u billing",
+        danger: None,
+        run: &Run::of(get),
+    },
+    CommandSpec {
+        name: "listUser",
+        about: "List the users of brokers, without passwords",
+        example: "listUser -c DefaultCluster",
+        danger: None,
+        run: &Run::of(list_users),
+    },
+    CommandSpec {
+        name: "copyUser",
+        about: "Copy users with their passwords from one broker to another",
+        example: "copyUser -f broker-a -t broker-b",
+        danger: None,
+        run: &Run::of(async |cx, args: &CopyUserArgs| {
+            copy_users(cx, &args.direction, args.usernames.as_ref()).await
+        }),
+    },
+];
+
+#[derive(Args, Clone)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+pub(crate) struct CreateUserArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+    /// The secret key of its clients; - reads it from standard input
+    #[arg(short, long)]
+    password: String,
+    /// Normal, or Super, which may do everything
+    #[arg(short = 't', long = "userType")]
+    user_type: Option<String>,
+}
+
+#[derive(Args, Clone)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+pub(crate) struct UpdateUserArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    pub(crate) username: String,
+    /// The secret key of its clients; - reads it from standard input
+    #[arg(short, long)]
+    pub(crate) password: Option<String>,
+    /// Normal, or Super, which may do everything
+    #[arg(short = 't', long = "userType")]
+    pub(crate) user_type: Option<String>,
+    /// enable or disable
+    #[arg(short = 's', long = "userStatus")]
+    pub(crate) user_status: Option<String>,
+}
+
+#[derive(Args, Clone)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+pub(crate) struct DeleteUserArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+pub(crate) struct GetUserArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    pub(crate) username: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct ListUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Only names that contain this
+    #[arg(short, long)]
+    filter: Option<String>,
+}
+
+#[derive(Args)]
+struct CopyUserArgs {
+    #[command(flatten)]
+    direction: Direction,
+    /// Only these users, separated by ,
+    #[arg(short, long)]
+    usernames: Option<List>,
+}
+
+/// Makes a change at the chosen masters and slaves, and names those that miss it. Slaves of earlier releases and of RocketMQ do
+/// not get it from their master.
+pub(crate) async fn change_everywhere(
+    cx: &Context,
+    target: &Target,
+    what: &str,
+    change: impl AsyncFn(&str) -> Result<(), Error>,
+) -> Outcome {
+    let Applied {
+        brokers: addrs,
+        missing,
+    } = change_setting(
+        cx,
+        target,
+        Needs::AnyMember,
+        Subject::Kinds(&[Kind::User]),
+        change,
+    )
+    .await?;
+    let lines = addrs.iter().map(|addr| dialect::success(what, addr));
+    Ok(Report::new(json!({ "brokers": addrs }))
+        .lines(lines)
+        .missing(missing)
+        .with_warnings(absent_warnings(cx, target).await))
+}
+
+async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
+    if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {
+        return Vec::new();
+    }
+    let absent = absent_members(cx, target.cluster.as_deref()).await;
+    let warning = |member| {
+        format!(
+            "{member} was not reached, and takes its master's users when it is back. If it runs 0.1.3, repeat the command then"
+        )
+    };
+    absent.into_iter().flatten().map(warning).collect()
+}
+
+/// Fails if each chosen broker says that it lacks what is to be deleted. As in RocketMQ, brokers answer such a deletion with success,
+/// so a misspelt name would seem to withdraw a right.
+pub(crate) async fn check_exists(
+    cx: &Context,
+    target: &Target,
+    what: &str,
+    exists: impl AsyncFn(&str) -> Result<bool, Error>,
+) -> Result<(), Failure> {
+    let brokers = target.keepers(cx, Needs::AnyMember).await?;
+    for addr in &brokers {
+        // An account may have the right to delete without the right to look.
+        match exists(addr).await {
+            Ok(false) => {}
+            // No later request of a dry run would meet this refusal.
+            Err(error @ Error::Refused { .. }) if cx.dry_run && !is_denied(&error) => {
+                return Err(error.into());
+            }
+            Ok(true) | Err(_) => return Ok(()),
+        }
+    }
+    Err(Failure::NotFound(format!(
+        "no chosen broker has {what}, so nothing is deleted"
+    )))
+}
+
+pub(crate) async fn create(cx: &Context, args: &CreateUserArgs) -> Outcome {
+    let mut user = UserInfo::default();
+    user.username.clone_from(&args.username);
+    user.user_type.clone_from(&args.user_type);
+    user.password = Some(read_secret(&args.password)?);
+    change_everywhere(cx, &args.target, "create user", async |addr| {
+        cx.admin.create_user(addr, &user).await
+    })
+    .await
+}
+
+pub(crate) async fn update(cx: &Context, args: &UpdateUserArgs) -> Outcome {
+    let mut user = UserInfo::default();
+    user.username.clone_from(&args.username);
+    user.user_type.clone_from(&args.user_type);
+    user.user_status.clone_from(&args.user_status);
+    user.password = args.password.as_deref().map(read_secret).transpose()?;
+    if user.password.is_none() && user.user_type.is_none() && user.user_status.is_none() {
+        return Err(Failure::Usage(
+            "say what to change: --password, --userType or --userStatus".to_owned(),
+        ));
+    }
+    change_everywhere(cx, &args.target, "update user", async |addr| {
+        cx.admin.update_user(addr, &user).await
+    })
+    .await
+}
+
+pub(crate) async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
+    let name = &args.username;
+    check_exists(
+        cx,
+        &args.target,
+        &format!("the user {name}"),
+        async |addr| Ok(cx.admin.user(addr, name).await?.is_some()),
+    )
+    .await?;
+    change_everywhere(cx, &args.target, "delete user", async |addr| {
+        cx.admin.delete_user(addr, name).await
+    })
+    .await
+}
+
+pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
+    let name = &args.username;
+    let brokers = args.target.masters_or_all(cx).await?;
+    let (done, missing) = cx.each(&brokers, |addr| cx.admin.user(addr, name)).await?;
+    let users = parts(done, Option::into_iter);
+    if users.is_empty() && missing.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "there is no user {name}; `mqadmin user list` shows the users"
+        )));
+    }
+    Ok(table(&users).missing(missing))
+}
+
+async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.users(addr, args.filter.as_deref())
+        })
+        .await?;
+    Ok(table(&parts(done, Vec::into_iter)).missing(missing))
+}
+
+fn table(users: &[(&str, UserInfo)]) -> Report {
+    Report::default().columns(
+        users,
+        &[
+            ("#UserName", "username", |(_, user)| same(&*user.username)),
+            ("#UserType", "userType", |(_, user)| {
+                same(user.user_type.as_deref().unwrap_or_default())
+            }),
+            ("#UserStatus", "userStatus", |(_, user)| {
+                same(user.user_status.as_deref().unwrap_or_default())
+            }),
+            ("#Addr", "addr", |(addr, _)| same(*addr)),
+        ],
+    )
+}

@@ -1,0 +1,177 @@
+//! Formats for messages and tables that several families use.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use minimq_client::Delivery;
+use minimq_protocol::MessageView;
+use serde_json::{Value, json};
+
+use crate::dialect;
+use crate::options::values::WrongValue;
+use crate::output::report::Report;
+use crate::output::text;
+pub(crate) use crate::queries::body_text::{body_text, to_hex};
+
+/// A message as JSON.
+pub(crate) fn message_json(message: &Delivery) -> Value {
+    record_json(
+        message.record(),
+        &message.queue().broker_name,
+        message.body(),
+    )
+}
+
+/// As [`message_json`], for a record with its unpacked body.
+pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
+    let body = String::from_utf8_lossy(plain_body);
+    // Include the original bytes, so that `send` can create the same message again.
+    let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(plain_body));
+    let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
+    let offset_id = record.message_id().to_string();
+    let words = record.keys().unwrap_or_default().split(' ');
+    let keys: Vec<&str> = words.filter(|key| !key.is_empty()).collect();
+    let mut json = json!({
+        "id": record.unique_key().unwrap_or(&offset_id), "offsetId": offset_id, "topic": record.topic(),
+        "broker": broker, "queueId": record.queue_id(), "queueOffset": record.queue_offset(),
+        "commitLogOffset": record.physical_offset(), "tags": record.tags(),
+        "keys": keys, "reconsumeTimes": record.reconsume_times(),
+        "born": record.born_timestamp(), "stored": record.store_timestamp(), "bornHost": record.born_host().to_string(),
+        "storeHost": record.store_host().to_string(), "sysFlag": record.sys_flag(), "flag": record.flag(),
+        "properties": properties, "bodyLength": plain_body.len(), "body": body,
+    });
+    if let Some(hex) = hex {
+        json["bodyHex"] = hex.into();
+    }
+    json
+}
+
+/// Describes a message with the labels of the stock tool. Shows the body, which the stock tool writes to a file.
+pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Report {
+    let properties: Vec<String> = message
+        .properties()
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let keys: Vec<&str> = message.keys().collect();
+    let record = message.record();
+    let rows = [
+        ("OffsetID:", message.offset_id()),
+        ("Topic:", record.topic().to_owned()),
+        ("Tags:", format!("[{}]", message.tag().unwrap_or_default())),
+        ("Keys:", format!("[{}]", keys.join(" "))),
+        ("Queue ID:", record.queue_id().to_string()),
+        ("Queue Offset:", message.queue_offset().to_string()),
+        ("CommitLog Offset:", record.physical_offset().to_string()),
+        ("Reconsume Times:", record.reconsume_times().to_string()),
+        ("Born Timestamp:", text::time(message.born_ms())),
+        ("Store Timestamp:", text::time(message.stored_ms())),
+        ("Born Host:", message.born_host().to_string()),
+        ("Store Host:", record.store_host().to_string()),
+        ("System Flag:", record.sys_flag().to_string()),
+        ("Properties:", format!("{{{}}}", properties.join(", "))),
+        ("Message Body:", body),
+    ];
+    report.lines(rows.map(|(label, value)| {
+        if value.is_empty() {
+            label.to_owned()
+        } else {
+            format!("{label:<20} {value}")
+        }
+    }))
+}
+
+/// Describes a message on one line, for the printing commands.
+pub(crate) fn message_line(message: &Delivery, body: bool) -> String {
+    Charset::Utf8.line(message, body)
+}
+
+/// The JSON form of a body of the protocol.
+pub(crate) fn value_of(bytes: &[u8]) -> Value {
+    serde_json::from_slice(bytes).unwrap_or_default()
+}
+
+/// `key : value` lines, sorted by key.
+pub(crate) fn key_lines(values: &BTreeMap<String, String>) -> impl Iterator<Item = String> + '_ {
+    values
+        .iter()
+        .map(|(key, value)| format!("{key:<32}: {value}"))
+}
+
+/// The character set of bodies.
+#[derive(Clone, Copy)]
+pub(crate) enum Charset {
+    Utf8,
+    Latin1,
+    Hex,
+}
+
+impl FromStr for Charset {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "utf-8" | "utf8" | "us-ascii" | "ascii" => Ok(Self::Utf8),
+            "iso-8859-1" | "latin1" => Ok(Self::Latin1),
+            "hex" => Ok(Self::Hex),
+            _ => Err(WrongValue::new(text, "UTF-8, ISO-8859-1 or hex")),
+        }
+    }
+}
+
+impl Charset {
+    pub(crate) fn decode(self, body: &[u8]) -> String {
+        match self {
+            Self::Utf8 => body_text(body).into_owned(),
+            Self::Latin1 => body.iter().copied().map(char::from).collect(),
+            Self::Hex => to_hex(body),
+        }
+    }
+
+    /// As [`message_line`], with the body in this character set.
+    pub(crate) fn line(self, message: &Delivery, body: bool) -> String {
+        self.line_at(&message.queue().broker_name, message, body)
+    }
+
+    /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
+    pub(crate) fn line_at(self, broker: &str, message: &Delivery, body: bool) -> String {
+        if body && dialect::is_plain() {
+            self.plain_line(broker, message)
+        } else {
+            self.stock_line(broker, message, body)
+        }
+    }
+
+    fn plain_line(self, broker: &str, message: &Delivery) -> String {
+        let mut facts = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
+        facts.extend(message.keys().map(|key| format!("key {key}")));
+        facts.extend([
+            text::time_or_na(message.stored_ms()),
+            format!(
+                "{broker}/{}@{}",
+                message.record().queue_id(),
+                message.queue_offset()
+            ),
+            message.id(),
+        ]);
+        format!("{}  [{}]", self.decode(message.body()), facts.join(", "))
+    }
+
+    pub(crate) fn stock_line(self, broker: &str, message: &Delivery, body: bool) -> String {
+        let shown = if body {
+            self.decode(message.body())
+        } else {
+            "NOT PRINT BODY".to_owned()
+        };
+        format!(
+            "MSGID: {} broker={broker} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
+            message.id(),
+            message.record().queue_id(),
+            message.queue_offset(),
+            message.tag().unwrap_or_default(),
+            message.keys().collect::<Vec<_>>().join(" "),
+            text::time(message.stored_ms()),
+        )
+    }
+}

@@ -1,0 +1,50 @@
+//! The columns in which all tables show a lag.
+
+use crate::output::columns::{Column, same, shown};
+use crate::output::report::Colour;
+use crate::queries::lag::{GroupLag, LATE_AFTER, Lag};
+use crate::queries::progress::GroupProgress;
+
+/// A row with a lag.
+pub(crate) trait HasLag {
+    fn lag(&self) -> &Lag;
+}
+
+impl HasLag for GroupLag {
+    fn lag(&self) -> &Lag {
+        &self.total
+    }
+}
+
+impl HasLag for GroupProgress {
+    fn lag(&self) -> &Lag {
+        &self.lag
+    }
+}
+
+impl HasLag for (&String, &Lag) {
+    fn lag(&self) -> &Lag {
+        self.1
+    }
+}
+
+/// Time, trend and rates, which follow the count. Unless they are shown `as_text`, only JSON has them.
+pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
+    let columns: [Column<T>; 4] = [
+        ("#Lag Time", "lagMillis", |row| {
+            let lag = row.lag();
+            shown(lag.time_ms(), lag.time_text())
+                .colour_row_if(lag.is_late(LATE_AFTER), Colour::Yellow)
+        }),
+        ("#Trend", "trend", |row| {
+            same(row.lag().trend().map(|_| row.lag().trend_text()))
+        }),
+        ("#In/s", "inRate", |row| {
+            shown(row.lag().in_rate, row.lag().in_text())
+        }),
+        ("#Out/s", "outRate", |row| {
+            shown(row.lag().out_rate, row.lag().out_text())
+        }),
+    ];
+    columns.map(|(heading, name, cell)| (if as_text { heading } else { "" }, name, cell))
+}

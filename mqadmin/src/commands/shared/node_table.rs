@@ -1,0 +1,72 @@
+//! The summary and the table of nodes, with which `cluster health` and `cluster describe` begin. `broker list` shows them too.
+
+use serde_json::Value;
+
+use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::report::{Colour, Report};
+use crate::queries::cluster::{ClusterState, Layout, Node};
+
+fn measured(value: impl Into<Value>, text: Option<String>) -> Cell {
+    shown(value, text.unwrap_or_else(|| "-".to_owned()))
+}
+
+fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
+    let (name, set) = match state.layout {
+        Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
+        Layout::Nodes => ("#Node", ""),
+        Layout::OneProcess | Layout::SeparateRoles => ("#Broker", ""),
+    };
+    let has_clusters = state.topology.info.cluster_addr_table.len() > 1;
+    vec![
+        (name, "name", |node| same(node.name())),
+        (
+            if has_clusters { "#Cluster" } else { "" },
+            "cluster",
+            |node| same(&*node.broker.place.cluster),
+        ),
+        (set, "broker", |node| same(&*node.broker.place.broker)),
+        ("#Address", "addr", |node| same(node.addr())),
+        ("", "running", |node| same(node.is_running())),
+        ("#Role", "role", |node| {
+            shown(node.role(), node.role().unwrap_or("-"))
+        }),
+        ("#Health", "health", |node| {
+            let (word, colour) = node.health();
+            same(word).colour_row(colour)
+        }),
+        ("", "inSync", |node| same(node.is_in_sync())),
+        ("#Lag", "lagBytes", |node| {
+            measured(node.broker.missing, node.lag_text())
+        }),
+        ("#Sync Time", "syncMicros", |node| {
+            measured(node.sync_micros(), node.sync_text())
+        }),
+        ("#Disk", "diskRatio", |node| {
+            measured(node.disk(), node.disk_text())
+        }),
+        ("#In/s", "", |node| node.broker.rate("putTps")),
+        ("#Out/s", "", |node| node.broker.rate("getTransferedTps")),
+        ("#Version", "", |node| same(node.version())),
+    ]
+}
+
+pub(crate) fn text(state: &ClusterState) -> Report {
+    let report = Report::default().painted(Colour::Bold, state.summary());
+    let nodes = Vec::from_iter(state.nodes());
+    if nodes.is_empty() {
+        return report;
+    }
+    report.line("").screen_columns(
+        &nodes,
+        &columns(state),
+        &["#Version", "#Out/s", "#In/s", "#Address"],
+    )
+}
+
+/// Adds the same to a command's JSON object.
+pub(crate) fn with_fields(report: Report, state: &ClusterState) -> Report {
+    let nodes = json_rows(&Vec::from_iter(state.nodes()), &columns(state));
+    report
+        .with_field("summary", state.summary().into())
+        .with_field("nodes", nodes)
+}

@@ -1,0 +1,96 @@
+//! Names the entries that new ones replace. A policy keeps only the newest for a resource, so a second Deny can lift the first.
+
+use std::collections::{BTreeSet, HashMap};
+
+use minimq_client::Error;
+use minimq_protocol::body::{AclInfo, PolicyEntryInfo};
+
+use crate::failure::Failure;
+use crate::queries::settings::policy_type;
+
+/// Entries with the same key replace each other.
+#[derive(PartialEq, Eq, Hash)]
+struct Key {
+    subject: String,
+    policy_type: String,
+    resource: String,
+}
+
+/// A warning for each entry of `before` that `added` replaces by a different one.
+pub(crate) fn replaced_entries(
+    before: Result<Vec<AclInfo>, Error>,
+    added: &[AclInfo],
+) -> Vec<String> {
+    let before = match before {
+        Ok(before) => before,
+        // An account may have the right to change without the right to look.
+        Err(error) => {
+            let cause = Failure::from(error).describe();
+            return vec![format!(
+                "cannot tell whether earlier entries are replaced: {cause}"
+            )];
+        }
+    };
+    let mut new: HashMap<Key, Vec<&PolicyEntryInfo>> = HashMap::new();
+    for (key, entry) in added.iter().flat_map(entries) {
+        new.entry(key).or_default().push(entry);
+    }
+    let mut warnings = Vec::new();
+    for acl in &before {
+        for (key, old) in entries(acl) {
+            if new
+                .get(&key)
+                .is_some_and(|new| !new.iter().any(|new| is_same(old, new)))
+            {
+                warnings.push(format!(
+                    "this replaces the entry `{}` of {}. A policy has one entry for each resource, so name all actions in one command",
+                    describe(old),
+                    acl.subject
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+fn entries(acl: &AclInfo) -> impl Iterator<Item = (Key, &PolicyEntryInfo)> {
+    acl.policies.iter().flat_map(move |policy| {
+        policy.entries.iter().map(move |entry| {
+            let key = Key {
+                subject: normalized(&acl.subject),
+                policy_type: policy_type(policy).to_lowercase(),
+                resource: normalized(&entry.resource),
+            };
+            (key, entry)
+        })
+    })
+}
+
+/// Brokers read the type in `TYPE:NAME` in any case.
+pub(crate) fn normalized(text: &str) -> String {
+    let (kind, name) = text.split_once(':').unwrap_or(("", text));
+    format!("{}:{name}", kind.trim().to_lowercase())
+}
+
+fn is_same(old: &PolicyEntryInfo, new: &PolicyEntryInfo) -> bool {
+    let set = |items: &[String]| -> BTreeSet<_> {
+        items.iter().map(|item| item.to_lowercase()).collect()
+    };
+    old.decision.eq_ignore_ascii_case(&new.decision)
+        && set(&old.actions) == set(&new.actions)
+        && set(&old.source_ips) == set(&new.source_ips)
+}
+
+fn describe(entry: &PolicyEntryInfo) -> String {
+    let rule = format!(
+        "{} {} on {}",
+        entry.decision,
+        entry.actions.join(","),
+        entry.resource
+    );
+    if entry.source_ips.is_empty() {
+        rule
+    } else {
+        format!("{rule} from {}", entry.source_ips.join(","))
+    }
+}

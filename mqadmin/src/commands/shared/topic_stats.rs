@@ -1,0 +1,137 @@
+//! Lists topics with their size, rate and lag.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::reachability::Needs;
+use crate::options::values::within;
+use crate::output::columns::{Column, json_rows, same, shown};
+use crate::output::report::Report;
+use crate::output::text;
+use crate::queries::disk::forecasts;
+use crate::queries::ranking::{Order, SIZE_NOTE, TopicFigures, Total, topics, totals};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+pub(crate) const TOP: CommandSpec = CommandSpec {
+    name: "topic top",
+    about: "Show which topics fill the disk, and how long the free space lasts",
+    example: "topic top --max 20",
+    danger: None,
+    run: &Run::of(top),
+};
+
+#[derive(Args)]
+struct TopArgs {
+    /// Number of topics to show, largest first
+    #[arg(long, default_value_t = 10, value_parser = within::<usize>(1..=1_000_000))]
+    max: usize,
+}
+
+/// Includes retries, dead letters and the brokers' own topics, since they take space too.
+async fn top(cx: &Context, args: &TopArgs) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let names = cx.admin.topics().await?;
+    let (totals, sets) = tokio::join!(totals(cx, &names), forecasts(cx));
+    let (totals, missing) = totals?;
+    let mut rows = Vec::from_iter(
+        totals
+            .into_iter()
+            .filter(|(_, total)| total.rank_by_size() > 0),
+    );
+    rows.sort_by_key(|(_, total)| Reverse(total.rank_by_size()));
+    rows.truncate(args.max);
+    let columns: &[Column<(String, Total)>] = &[
+        ("#Topic", "topic", |(topic, _)| same(topic.as_str())),
+        ("#Size", "estimatedBytes", |(_, total)| {
+            shown(total.bytes, total.size_text())
+        }),
+        ("", "estimatedRemovedBytes", |(_, total)| {
+            same(total.purged_bytes)
+        }),
+        ("#Messages", "messages", |(_, total)| same(total.messages)),
+        ("#In/s", "inRate", |(_, total)| {
+            shown(total.rate, format!("{:.1}", total.rate))
+        }),
+    ];
+    let disks = Vec::from_iter(sets.iter().map(|set| {
+        let forecast = &set.forecast;
+        json!({
+            "broker": set.set, "logBytes": forecast.log_bytes, "roomBytes": forecast.room_bytes,
+            "bytesPerSecond": forecast.bytes_per_second, "lastsSeconds": forecast.lasts().map(|time| time.as_secs()),
+        })
+    }));
+    let note = if rows.iter().all(|(_, total)| total.bytes.is_some()) {
+        SIZE_NOTE
+    } else {
+        "Some brokers report no sizes, so the topics are sorted by their messages."
+    };
+    let removed = rows.iter().any(|(_, total)| total.purged_bytes > 0);
+    let removed = removed.then(|| "Removed messages were purged or have expired, and take space until their log files expire.".to_owned());
+    Ok(
+        Report::new(json!({ "topics": json_rows(&rows, columns), "disks": disks }))
+            .screen_columns(&rows, columns, &["#In/s"])
+            .line("")
+            .line(note)
+            .lines(removed)
+            .lines(
+                sets.iter()
+                    .map(|set| format!("{}: {}", set.set, set.forecast.sentence())),
+            )
+            .missing(missing),
+    )
+}
+
+/// `topicList` with figures. Scripts get sizes and times only in JSON, and their size is the number of messages.
+pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    // Each request has its own time limit.
+    let (mut list, mut missing) = topics(cx, names, order, Duration::from_secs(3600)).await;
+    // Name servers list all topics, while brokers report only those that the user may see.
+    if missing.is_empty() && list.iter().any(|row| row.total.is_none()) {
+        if cx.is_on_terminal() {
+            list.retain(|row| row.total.is_some());
+        } else {
+            missing.push("some topics have no figures: the account may not see them".to_owned());
+        }
+    }
+    let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
+    let columns: &[Column<TopicFigures<'_>>] = &[
+        ("#Topic", "topic", |row| same(row.topic)),
+        ("#Queues", "queues", |row| {
+            same(row.total.map(|total| total.queues))
+        }),
+        ("#Messages", "messages", |row| {
+            same(row.total.map(|total| total.messages))
+        }),
+        (on_terminal("#Size"), "estimatedBytes", |row| {
+            let total = row.total.unwrap_or_default();
+            shown(total.bytes, total.size_text())
+        }),
+        ("#InTPS", "inTps", |row| {
+            shown(row.rate(), format!("{:.2}", row.rate()))
+        }),
+        ("#Lag", "lag", |row| same(row.lag)),
+        (on_terminal("#Lag Time"), "lagMillis", |row| {
+            shown(row.slowest.time_ms(), row.slowest.time_text())
+        }),
+        ("#Last Updated", "lastUpdated", |row| {
+            let last = row.total.map_or(0, |total| total.last_ms);
+            shown(last, text::time(last))
+        }),
+    ];
+    let report = Report::default().missing(missing);
+    if cx.is_on_terminal() {
+        let note = (!list.is_empty()).then(|| format!("{SIZE_NOTE} See also `mqadmin topic top`."));
+        return Ok(report
+            .screen_columns(&list, columns, &["#Last Updated", "#Queues"])
+            .lines(note));
+    }
+    if order == Order::Size {
+        list.sort_by_key(|row| (Reverse(row.total.map(|total| total.messages)), row.topic));
+    }
+    Ok(report.columns(&list, columns))
+}

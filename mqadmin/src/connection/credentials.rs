@@ -1,0 +1,156 @@
+//! The account that signs requests. It comes from options, the environment, a saved context, or a file like the stock tool's
+//! `conf/tools.yml`. Secrets are never printed.
+
+use std::path::{Path, PathBuf};
+
+use minimq_client::Credentials;
+use minimq_common::user_text;
+
+use crate::failure::{Failure, cannot};
+use crate::options::common_args::CommonArgs;
+use crate::options::saved_contexts::Account;
+
+/// Largest file of credentials, bytes.
+const MAX_FILE: u64 = 64 * 1024;
+
+#[derive(Default)]
+struct ToolsFile {
+    access_key: Option<String>,
+    secret_key: Option<String>,
+    security_token: Option<String>,
+}
+
+/// Finds the account: the one that is given, else that of the context, else that of the stock tool's file.
+pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
+    let account = match given(args)?.or_else(|| args.saved.as_ref()?.account.clone()) {
+        None => from_file(None)?,
+        account => account,
+    };
+    Ok(account.map(|account| {
+        let credentials = Credentials::new(account.access_key, &account.secret_key);
+        match account.security_token {
+            Some(token) => credentials.security_token(token),
+            None => credentials,
+        }
+    }))
+}
+
+/// The account of the options or the environment.
+pub(crate) fn given(args: &CommonArgs) -> Result<Option<Account>, Failure> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let access = args
+        .own_access_key
+        .clone()
+        .or_else(|| variable("MINIMQ_ACCESS_KEY"));
+    let secret = args
+        .own_secret_key
+        .clone()
+        .or_else(|| variable("MINIMQ_SECRET_KEY"));
+    if access.is_some() && args.credentials.is_some() {
+        return Err(Failure::Usage("--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account".to_owned()));
+    }
+    match (access, secret) {
+        (Some(access_key), Some(secret_key)) => Ok(Some(Account {
+            access_key,
+            secret_key,
+            security_token: variable("MINIMQ_SECURITY_TOKEN"),
+        })),
+        (None, None) if args.credentials.is_none() => Ok(None),
+        (None, None) => from_file(args.credentials.as_ref().map(PathBuf::from)),
+        (Some(_), None) => Err(Failure::Usage(
+            "an access key needs its secret: --secret-key or MINIMQ_SECRET_KEY".to_owned(),
+        )),
+        (None, Some(_)) => Err(Failure::Usage(
+            "a secret needs its access key: --access-key or MINIMQ_ACCESS_KEY".to_owned(),
+        )),
+    }
+}
+
+/// The password of this user, as `--credentials` would read it from the file.
+///
+/// # Errors
+/// The file is unreadable, or has no account of this user.
+pub fn password_in_file(path: &Path, user: &str) -> Result<String, String> {
+    let account = from_file(Some(path.to_owned())).map_err(|failure| failure.to_string())?;
+    account
+        .filter(|account| account.access_key == user)
+        .map(|account| account.secret_key)
+        .ok_or_else(|| format!("{} has another user than {user}", path.display()))
+}
+
+fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
+    let must_be_there = file.is_some();
+    let Some(path) = file.or_else(|| {
+        std::env::var_os("ROCKETMQ_HOME").map(|home| Path::new(&home).join("conf/tools.yml"))
+    }) else {
+        return Ok(None);
+    };
+    let shown = path.display();
+    let length = match std::fs::metadata(&path) {
+        Ok(meta) => meta.len(),
+        Err(_) if !must_be_there => return Ok(None),
+        Err(error) => return Err(Failure::io(format!("cannot read {shown}"), error)),
+    };
+    if length > MAX_FILE {
+        return Err(Failure::Usage(format!(
+            "{shown} has {length} bytes, a file of credentials has at most {MAX_FILE}"
+        )));
+    }
+    let bytes = std::fs::read(&path).map_err(cannot("read", &shown))?;
+    let text =
+        user_text::read(&bytes).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
+    let file = read(&text);
+    match (file.access_key, file.secret_key) {
+        (Some(access), Some(secret)) if !access.is_empty() && !secret.is_empty() => {
+            Ok(Some(Account {
+                access_key: access,
+                secret_key: secret,
+                security_token: file.security_token,
+            }))
+        }
+        _ if must_be_there => Err(Failure::Usage(format!(
+            "{shown} has no accessKey and secretKey"
+        ))),
+        _ => Ok(None),
+    }
+}
+
+/// Reads three keys and ignores the rest of the file. Values that look like numbers remain texts.
+fn read(text: &str) -> ToolsFile {
+    let mut file = ToolsFile::default();
+    for line in text.split(['\r', '\n']) {
+        let Some((key, value)) = line.split_once(':') else {
+            continue;
+        };
+        let value = value.split(" #").next().unwrap_or_default().trim();
+        let value = ['"', '\'']
+            .iter()
+            .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote))
+            .unwrap_or(value);
+        let place = match key.trim() {
+            "accessKey" => &mut file.access_key,
+            "secretKey" => &mut file.secret_key,
+            "securityToken" => &mut file.security_token,
+            _ => continue,
+        };
+        *place = Some(value.to_owned());
+    }
+    file
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stock_file_is_read_and_an_empty_one_has_no_account() {
+        let file = read("# comment\naccessKey: rocketmq2\nsecretKey: 012345678 # digits\n");
+        assert_eq!(file.access_key.as_deref(), Some("rocketmq2"));
+        assert_eq!(file.secret_key.as_deref(), Some("012345678"));
+        let quoted = read("accessKey: \"a b\"\nsecretKey: 'x:y'\n#securityToken: no\n");
+        assert_eq!(quoted.access_key.as_deref(), Some("a b"));
+        assert_eq!(quoted.secret_key.as_deref(), Some("x:y"));
+        assert_eq!(quoted.security_token, None);
+        assert!(read("# nothing\n\n").access_key.is_none());
+    }
+}

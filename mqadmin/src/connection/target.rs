@@ -1,0 +1,235 @@
+//! The brokers that a command or an operation is meant for.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use minimq_protocol::internal::catalog::sets::Standing;
+
+use super::context::Context;
+use super::reachability::Needs;
+use super::topology::CatalogView;
+use crate::failure::Failure;
+
+const NO_BROKER: &str = "the name servers know no broker: see that mqbroker runs";
+
+/// One broker, or those of a cluster.
+#[derive(Args, Clone, Default)]
+pub(crate) struct Target {
+    /// The broker, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    pub(crate) broker: Option<String>,
+    /// All masters of this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "broker")]
+    pub(crate) cluster: Option<String>,
+}
+
+impl Target {
+    /// The help of `-b` where the target may be left out.
+    pub(crate) const BROKER_OR_ALL: &str = "The broker, name or host:port; without -b and -c: all";
+    /// The help of `-c` where slaves are meant too.
+    pub(crate) const WITH_SLAVES: &str = "All brokers of this cluster, with slaves";
+
+    /// A cluster, or no target.
+    pub(crate) fn of_cluster(cluster: Option<&str>) -> Self {
+        Self {
+            broker: None,
+            cluster: cluster.map(str::to_owned),
+        }
+    }
+
+    /// As it is appended to a command line.
+    pub(crate) fn as_option(&self) -> String {
+        match (&self.broker, &self.cluster) {
+            (Some(broker), _) => format!(" -b {broker}"),
+            (_, Some(cluster)) => format!(" -c {cluster}"),
+            _ => String::new(),
+        }
+    }
+
+    pub(crate) fn is_given(&self) -> bool {
+        self.broker.is_some() || self.cluster.is_some()
+    }
+
+    /// This target if it is given, and otherwise the only cluster.
+    pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
+        // Kafka's tools take settings with -c.
+        if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
+            return Err(Failure::Usage(format!(
+                "-c names a cluster: use --set {setting}"
+            )));
+        }
+        if self.is_given() {
+            return Ok(self.clone());
+        }
+        Ok(Self::of_cluster(Some(&cluster_or_only(cx, None).await?)))
+    }
+
+    /// The address of the broker, or those of the cluster's masters.
+    pub(crate) async fn masters(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        self.addrs(cx, Needs::Master).await
+    }
+
+    /// As [`masters`](Self::masters), with the cluster's slaves.
+    pub(crate) async fn members(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        self.addrs(cx, Needs::AnyMember).await
+    }
+
+    /// As [`masters`](Self::masters). No target means all clusters.
+    pub(crate) async fn masters_or_all(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        if self.is_given() {
+            return self.masters(cx).await;
+        }
+        let places = cx.masters(None).await?.into_iter();
+        Ok(places.map(|place| place.addr).collect())
+    }
+
+    /// The catalog that the target follows. A set that is named proposes the changes, if it has a master.
+    pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
+        if let Some(cluster) = &self.cluster {
+            return Ok(cx.topology().await?.catalog_of(cluster).cloned());
+        }
+        let Some(broker) = &self.broker else {
+            return Ok(None);
+        };
+        // A broker that is given by its address needs no name server, and passes a change on by itself.
+        let topology = if broker.contains(':') {
+            match cx.admin.catalog_standing(broker).await {
+                Ok(report) if report.standing == Standing::Member => cx.topology().await.ok(),
+                _ => None,
+            }
+        } else {
+            Some(cx.topology().await?)
+        };
+        Ok(topology
+            .into_iter()
+            .flat_map(|topology| topology.catalogs)
+            .find_map(|catalog| {
+                Some(catalog.asking(catalog.proposer_among([catalog.set_of(broker)?])))
+            }))
+    }
+
+    /// The set that is named, or all.
+    pub(crate) fn sets_in<'c>(
+        &self,
+        catalog: &'c CatalogView,
+    ) -> impl Iterator<Item = &'c str> + use<'c> {
+        let only = self
+            .broker
+            .as_ref()
+            .and_then(|broker| catalog.set_of(broker));
+        catalog
+            .sets
+            .keys()
+            .map(String::as_str)
+            .filter(move |set| only.is_none_or(|only| only == *set))
+    }
+
+    /// The brokers whose settings a change has to look at. With a catalog, one stands for all.
+    pub(crate) async fn keepers(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+        match self.catalog(cx).await? {
+            Some(catalog) => Ok(vec![catalog.proposer]),
+            None => self.addrs(cx, needs).await,
+        }
+    }
+
+    pub(crate) async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+        if let Some(broker) = &self.broker {
+            return Ok(vec![cx.broker_addr(broker).await?]);
+        }
+        let Some(cluster) = &self.cluster else {
+            return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; `mqadmin cluster list` shows them)".to_owned()));
+        };
+        let places = cx.reachable(Some(cluster), needs).await?;
+        if places.is_empty() {
+            return Err(Failure::Unreached(format!(
+                "cluster {cluster} has no master"
+            )));
+        }
+        Ok(places.into_iter().map(|place| place.addr).collect())
+    }
+
+    /// One address for each broker set that has the topic, within the target if there is one.
+    pub(crate) async fn serving(&self, cx: &Context, topic: &str) -> Result<Vec<String>, Failure> {
+        if !self.is_given() {
+            cx.expect_sets_of(topic).await?;
+        }
+        let sets = Sets::of_cluster(cx, self.cluster.as_deref()).await?;
+        let mut brokers = cx.admin.brokers_of(topic).await?;
+        brokers.retain(|(name, addr)| {
+            sets.contains(name)
+                && self
+                    .broker
+                    .as_ref()
+                    .is_none_or(|broker| broker == name || broker == addr)
+        });
+        if brokers.is_empty() && self.is_given() {
+            return Err(lacks_topic(topic));
+        }
+        Ok(brokers.into_iter().map(|(_, addr)| addr).collect())
+    }
+}
+
+pub(crate) fn lacks_topic(topic: &str) -> Failure {
+    Failure::NotFound(format!(
+        "none of these brokers has topic {topic}: `mqadmin topic describe {topic}` shows those that do"
+    ))
+}
+
+/// The cluster that is given, or else the only one.
+/// Clusters that are down count too, so that an outage does not redirect a command.
+pub(crate) async fn cluster_or_only(cx: &Context, given: Option<&str>) -> Result<String, Failure> {
+    if let Some(cluster) = given {
+        return Ok(cluster.to_owned());
+    }
+    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    match &Vec::from_iter(info.cluster_addr_table.keys().cloned())[..] {
+        [cluster] => Ok(cluster.clone()),
+        [] => Err(Failure::Unreached(NO_BROKER.to_owned())),
+        clusters => Err(Failure::Usage(format!(
+            "there are several clusters: choose {} with -c",
+            clusters.join(" or ")
+        ))),
+    }
+}
+
+/// The master of the only broker set, or else a slave. Sets that are down count too.
+pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> {
+    let info = cx.topology().await?.info;
+    match Vec::from_iter(
+        info.cluster_addr_table
+            .values()
+            .flatten()
+            .map(String::as_str),
+    )[..]
+    {
+        [set] if info.broker_addr_table.contains_key(set) => cx.broker_addr(set).await,
+        [] | [_] => Err(Failure::Unreached(NO_BROKER.to_owned())),
+        ref sets => Err(Failure::Usage(format!(
+            "there are several broker sets: choose {} with -b",
+            sets.join(" or ")
+        ))),
+    }
+}
+
+/// The broker sets to which an answer is narrowed.
+pub(crate) enum Sets {
+    All,
+    Named(BTreeSet<String>),
+}
+
+impl Sets {
+    pub(crate) async fn of_cluster(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
+        if cluster.is_none() {
+            return Ok(Self::All);
+        }
+        let places = cx.members(cluster).await?.into_iter();
+        Ok(Self::Named(places.map(|place| place.broker).collect()))
+    }
+
+    pub(crate) fn contains(&self, set: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(names) => names.contains(set),
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! Why a command failed, and the exit status for that.
+
+pub(crate) mod cause;
+pub(crate) mod wording;
+
+use std::fmt::Display;
+
+use minimq_client::{Error, RefusalKind};
+
+use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::map::{Reason, Refusal};
+
+use self::cause::{Cause, Item, is_denied};
+use crate::dialect;
+
+/// The class of a failure. Its number is the exit status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// Nobody waits for the result any more.
+    Abandoned = 0,
+    Usage = 1,
+    /// No server was reached.
+    Unreached = 2,
+    Refused = 3,
+    /// Only some servers were reached.
+    Incomplete = 4,
+    NotFound = 5,
+}
+
+/// A command that was not done.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The options contradict each other.
+    #[error("{0}")]
+    Usage(String),
+    /// A value is wrong. `name` is as the user knows it: `--offset`, `ACTIONS`, or a field of the console.
+    #[error("{name} {problem}")]
+    Value { name: String, problem: String },
+    /// The command line cannot be parsed, or asks for help.
+    #[error(transparent)]
+    Syntax(#[from] clap::Error),
+    /// Begins as the stock tool's text does, which scripts look for.
+    #[error(
+        "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {known}"
+    )]
+    UnknownCluster { cluster: String, known: String },
+    /// The requested item does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The requested item may be at a broker set that was not reached.
+    #[error("{0} (not all broker sets could be asked)")]
+    NotFoundSoFar(String),
+    /// There is no broker to ask.
+    #[error("{0}")]
+    Unreached(String),
+    /// The check of a file or value has found errors.
+    #[error("{0}")]
+    Refused(String),
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Client(#[from] Error),
+    /// A request about the catalog failed.
+    #[error(transparent)]
+    Catalog(#[from] Refusal),
+    /// A file or the terminal failed.
+    #[error("{what}: {source}")]
+    Io {
+        /// What was tried.
+        what: String,
+        /// The system's reason.
+        source: std::io::Error,
+    },
+    /// The user did not confirm.
+    #[error("not done: {0}")]
+    Declined(String),
+    /// The program that reads the output has ended.
+    #[error("nobody reads the output any more")]
+    ReaderGone,
+}
+
+impl Failure {
+    pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
+        Self::Io {
+            what: what.into(),
+            source,
+        }
+    }
+
+    /// An error of a backup's or an archive's place. Its text names the object and the remedy.
+    pub(crate) fn of_place(error: std::io::Error) -> Self {
+        match error.kind() {
+            std::io::ErrorKind::InvalidInput => Self::Usage(error.to_string()),
+            std::io::ErrorKind::NotFound | minimq_archive::MISSING_BUCKET => {
+                Self::NotFound(error.to_string())
+            }
+            _ => Self::Refused(error.to_string()),
+        }
+    }
+
+    /// The failure of a command that has not reached all broker sets. It cannot know that an item does not exist.
+    pub(crate) fn at_reached_sets(self) -> Self {
+        match self {
+            Self::NotFound(text) => Self::NotFoundSoFar(text),
+            other if other.is_missing_route() => Self::NotFoundSoFar(other.describe()),
+            other => other,
+        }
+    }
+
+    /// Whether the name servers know no such topic or group, which they also say while its brokers are down.
+    pub(crate) fn is_missing_route(&self) -> bool {
+        let error = match self {
+            Self::Client(Error::SendFailed { source, .. }) => &**source,
+            Self::Client(error) => error,
+            _ => return false,
+        };
+        matches!(
+            error,
+            Error::TopicNotFound { .. } | Error::GroupNotFound { .. }
+        )
+    }
+
+    pub(crate) fn status(&self) -> u8 {
+        self.kind() as u8
+    }
+
+    pub(crate) fn kind(&self) -> FailureKind {
+        match self {
+            Self::ReaderGone => FailureKind::Abandoned,
+            Self::Usage(_) | Self::Value { .. } | Self::Syntax(_) | Self::Declined(_) => {
+                FailureKind::Usage
+            }
+            Self::NotFound(_) | Self::UnknownCluster { .. } => FailureKind::NotFound,
+            Self::NotFoundSoFar(_) => FailureKind::Incomplete,
+            Self::Unreached(_) => FailureKind::Unreached,
+            Self::Catalog(Refusal {
+                reason: Reason::NoLeader | Reason::Uncertain,
+                ..
+            }) => FailureKind::Unreached,
+            Self::Refused(_) | Self::Catalog(_) => FailureKind::Refused,
+            Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
+                FailureKind::NotFound
+            }
+            Self::Io { .. } => FailureKind::Refused,
+            Self::Client(error) => kind(error),
+        }
+    }
+
+    /// Whether no server was reached.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.kind() == FailureKind::Unreached
+    }
+
+    /// Whether access control has refused a request.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Client(error) if is_denied(error))
+            || matches!(self, Self::Catalog(refusal) if refusal.reason == Reason::Denied)
+    }
+
+    /// What the user can try, if there is a suggestion.
+    pub(crate) fn advice(&self) -> Option<&'static str> {
+        match self {
+            Self::Client(error) => advice(error),
+            Self::Catalog(refusal) => match refusal.reason {
+                Reason::Denied => remedy(Cause::AccountDenied),
+                Reason::Unsupported => {
+                    Some("docs/operate/scale.md has the keys of a lone name server")
+                }
+                _ => None,
+            },
+            Self::UnknownCluster { .. } => Some("`mqadmin cluster list` shows the clusters"),
+            _ => None,
+        }
+    }
+
+    /// Plain words for a person, and otherwise the text with the result code, which scripts look for.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Client(error) => describe(error),
+            Self::UnknownCluster { cluster, known } if dialect::is_plain() => {
+                format!("There is no cluster {cluster}. Known: {known}")
+            }
+            other => other.to_string(),
+        }
+    }
+
+    /// As [`describe`](Self::describe), with the server's address if the text does not contain it.
+    pub(crate) fn describe_at(&self, addr: &str) -> String {
+        with_addr(self.describe(), addr)
+    }
+
+    /// As [`describe_at`](Self::describe_at), for an error that does not end the command.
+    pub(crate) fn describe_error_at(addr: &str, error: &Error) -> String {
+        with_addr(describe(error), addr)
+    }
+}
+
+/// For `map_err`: the failure of a step such as "read" with a file.
+pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Error) -> Failure {
+    move |error| Failure::io(format!("cannot {verb} {path}"), error)
+}
+
+/// An error with its code at the end, in the form that scripts for the stock tool look for.
+fn describe(error: &Error) -> String {
+    if dialect::is_plain() {
+        return wording::without_next_attempt(&wording::plain(error));
+    }
+    let text = wording::without_next_attempt(&error.to_string());
+    let Some(code) = error.code() else {
+        return text;
+    };
+    let name = response::name(code).unwrap_or("unknown");
+    let text = text.replacen(&format!("code {code} ({name})"), name, 1);
+    format!("{text} (CODE: {code})")
+}
+
+fn with_addr(text: String, addr: &str) -> String {
+    if text.contains(addr) {
+        text
+    } else {
+        format!("{addr}: {text}")
+    }
+}
+
+/// Exit statuses are released, and differ from [`Error::kind`]: a closed topic is a refusal here, and a group that is offline is not found.
+fn kind(error: &Error) -> FailureKind {
+    match error {
+        Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {
+            FailureKind::Usage
+        }
+        Error::NameServers { .. } | Error::Call(_) | Error::Timeout { .. } => {
+            FailureKind::Unreached
+        }
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => kind(source),
+        Error::TopicNotFound { .. }
+        | Error::GroupNotFound { .. }
+        | Error::BrokerNotFound { .. }
+        | Error::NoQueue { .. }
+        | Error::NoFilterServer { .. }
+        | Error::FilterNotFound { .. }
+        | Error::Refused {
+            code:
+                response::TOPIC_NOT_EXIST
+                | response::QUERY_NOT_FOUND
+                | response::SUBSCRIPTION_GROUP_NOT_EXIST
+                | response::CONSUMER_NOT_ONLINE
+                | response::NO_MESSAGE,
+            ..
+        } => FailureKind::NotFound,
+        _ if matches!(Cause::of(error), Some(Cause::Missing(_))) => FailureKind::NotFound,
+        _ => FailureKind::Refused,
+    }
+}
+
+fn advice(error: &Error) -> Option<&'static str> {
+    Some(match error {
+        Error::NameServers { .. } | Error::Call(_) if let Some(cause) = Cause::of(error) => {
+            return remedy(cause);
+        }
+        Error::NameServers { .. } | Error::NoNameServer => {
+            "Is `minimq` running? If it runs elsewhere, give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876)"
+        }
+        Error::TopicNotFound { .. } => {
+            "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
+        }
+        Error::GroupNotFound { .. } => "`mqadmin group list` lists the groups of all brokers",
+        Error::FilterNotFound { .. } => {
+            "`mqadmin filter versions` shows the deployed filters, and `mqadmin filter describe NAME` their groups"
+        }
+        Error::BrokerNotFound { .. } => "`mqadmin cluster list` shows the brokers",
+        Error::Invalid {
+            what: "message id", ..
+        } => "`mqadmin topic search TOPIC` prints the ids of messages",
+        Error::Call(_) => {
+            "check that the broker is running and that its brokerIP1 is reachable from here"
+        }
+        Error::NoFilterServer { .. } => {
+            "`mqadmin cluster health` checks the filter servers. With separate roles, start mqfiltersrv beside the broker"
+        }
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
+        Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
+            RefusalKind::NotMaster | RefusalKind::Stopping => {
+                "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
+            }
+            RefusalKind::DiskFull => {
+                "free some space on the broker's disk, or delete old messages with `mqadmin deleteExpiredCommitLog`"
+            }
+            RefusalKind::TooFewInSync | RefusalKind::NoSlave => {
+                "start the missing slaves; `mqadmin broker replicas` shows them"
+            }
+            RefusalKind::Quota => {
+                "send more slowly, or raise the quota; `mqadmin quota list` shows its use"
+            }
+            RefusalKind::Unconfirmed => {
+                "`mqadmin broker replicas` shows the slaves; repeat the command when they are in sync"
+            }
+            _ => "the broker's log says more",
+        },
+        Error::Refused { code, .. } => match *code {
+            response::REQUEST_CODE_NOT_SUPPORTED => {
+                "the server does not know this request: it is of another kind or an older version. -n takes the port of a name server, usually 9876, and -b that of a broker, usually 10911"
+            }
+            response::CONSUMER_NOT_ONLINE => {
+                "`mqadmin group describe GROUP` shows the members that are connected"
+            }
+            response::SYSTEM_BUSY => "try again: the broker is busy",
+            response::SERVICE_NOT_AVAILABLE => {
+                "see `mqadmin status`: the broker's disk may be full or its store broken"
+            }
+            _ if let Some(cause) = Cause::of(error) => return remedy(cause),
+            response::NO_PERMISSION => {
+                "see the permission of topic and broker (`mqadmin topic describe TOPIC`)"
+            }
+            _ => return None,
+        },
+        _ => return None,
+    })
+}
+
+fn remedy(cause: Cause) -> Option<&'static str> {
+    Some(match cause {
+        Cause::ConnectionClosed => {
+            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server usually has 9876"
+        }
+        Cause::Certificate => {
+            "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
+        }
+        // The plain wording has the remedy.
+        Cause::AccessControlOff if dialect::is_plain() => return None,
+        Cause::AccessControlOff => {
+            "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
+        }
+        Cause::FixedKey => "such keys are changed in the file only, with a restart",
+        Cause::UserDenied => {
+            "a Super user sees the rule with `mqadmin user check`, and changes it with `user grant` or `user alter`"
+        }
+        Cause::UnknownKey => {
+            "`mqadmin broker describe BROKER --all` and `mqadmin getNamesrvConfig` show the keys"
+        }
+        Cause::WrongQueue | Cause::Missing(Item::Queue) => {
+            "`mqadmin topic describe TOPIC` shows the queues"
+        }
+        Cause::Missing(Item::ConsumerGroup) => {
+            "`mqadmin group list` lists the groups of all brokers"
+        }
+        Cause::Missing(Item::ProducerGroup) => {
+            "`mqadmin producer -b` lists the producers of a broker"
+        }
+        Cause::Missing(Item::Member) => {
+            "`mqadmin group describe GROUP` lists the members of a group"
+        }
+        Cause::AccountDenied => {
+            "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
+        }
+        Cause::UserChange
+        | Cause::WrongBroker
+        | Cause::KeyWithoutEffect
+        | Cause::ArchiveUnreadable
+        | Cause::Missing(Item::Other) => return None,
+    })
+}

@@ -1,0 +1,103 @@
+//! The options that every command has.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+
+use super::saved_contexts::{ContextFolder, SavedContext};
+use super::values::{WrongValue, in_seconds, within};
+use crate::failure::Failure;
+use crate::output::report::Form;
+
+/// Longest time for one request, s.
+const MAX_TIMEOUT_S: f64 = 3600.0;
+const MAX_PARALLEL: usize = 1024;
+
+#[derive(Args, Default)]
+#[command(next_help_heading = "Options of every command")]
+pub(crate) struct CommonArgs {
+    /// Name servers, host:port separated by ; [default: NAMESRV_ADDR, else the context in use, else 127.0.0.1:9876]
+    #[arg(short, long = "namesrvAddr", value_name = "ADDRS")]
+    pub(crate) name_servers: Option<String>,
+    /// Form of the output
+    #[arg(long, value_name = "FORM", default_value = "text", value_parser = form())]
+    pub(crate) output: Form,
+    /// Skips the confirmation of destructive commands
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Shows the requests that would change something instead of sending them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// The same as --output json
+    #[arg(long, conflicts_with = "output")]
+    pub(crate) json: bool,
+    /// Connects with TLS [default: MINIMQ_TLS_ENABLE, else no]
+    #[arg(long)]
+    pub(crate) tls: bool,
+    /// Time for one request [default: 5s; those that brokers pass on: 15s]
+    #[arg(long, value_name = "TIME", value_parser = timeout)]
+    pub(crate) timeout: Option<Duration>,
+    /// Servers asked at once [default: 16]
+    #[arg(long, value_name = "N", value_parser = within(1..=MAX_PARALLEL))]
+    pub(crate) parallel: Option<usize>,
+    /// Account that signs every request [default: MINIMQ_ACCESS_KEY, else accessKey of conf/tools.yml]
+    #[arg(long = "access-key", value_name = "KEY")]
+    pub(crate) own_access_key: Option<String>,
+    /// Its secret; safer in MINIMQ_SECRET_KEY or conf/tools.yml, where no list of processes shows it
+    #[arg(long = "secret-key", value_name = "SECRET")]
+    pub(crate) own_secret_key: Option<String>,
+    /// File with accessKey, secretKey and securityToken [default: conf/tools.yml below ROCKETMQ_HOME]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) credentials: Option<String>,
+    /// As --tls, with the certificates that the tls. keys of this file name; it may be a server's
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_config: Option<String>,
+    /// As --tls, and accepts only servers whose certificates a CA in this PEM file has signed
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_ca: Option<String>,
+    /// Name servers, account and TLS as `mqadmin context add` has saved them
+    #[arg(long, value_name = "NAME", conflicts_with = "name_servers")]
+    pub(crate) context: Option<String>,
+    #[arg(skip)]
+    pub(crate) saved: Option<SavedContext>,
+}
+
+impl CommonArgs {
+    /// A context applies only together with its name servers, so that its account never goes to others.
+    pub(crate) fn load_context(&mut self) -> Result<(), Failure> {
+        if let Some(name) = &self.context {
+            self.saved = Some(ContextFolder::of_user()?.read(name)?);
+        } else if self.name_servers.is_none()
+            && minimq_common::names::from_environment().is_none()
+            && let Ok(folder) = ContextFolder::of_user()
+            && let Some(name) = folder.current()?
+        {
+            self.saved = Some(folder.read(&name)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        if self.json { Form::Json } else { self.output }
+    }
+}
+
+fn form() -> impl TypedValueParser<Value = Form> {
+    PossibleValuesParser::new(["text", "json"]).map(|word| match &*word {
+        "json" => Form::Json,
+        _ => Form::Text,
+    })
+}
+
+fn timeout(text: &str) -> Result<Duration, WrongValue> {
+    match in_seconds(text) {
+        Some(seconds) if seconds > 0.0 && seconds <= MAX_TIMEOUT_S => {
+            Ok(Duration::from_secs_f64(seconds))
+        }
+        _ => Err(WrongValue::new(
+            text,
+            format!("a time such as 500ms or 30s, above 0 and up to {MAX_TIMEOUT_S} s"),
+        )),
+    }
+}

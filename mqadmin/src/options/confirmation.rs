@@ -1,0 +1,29 @@
+//! The question on a terminal before something is destroyed.
+
+use std::io::IsTerminal;
+
+use minimq_common::internal::escape_line;
+
+use super::common_args::CommonArgs;
+use crate::failure::Failure;
+
+/// Whether a command asks.
+pub(crate) fn is_wanted(args: &CommonArgs) -> bool {
+    !args.yes && !args.dry_run && std::io::stdin().is_terminal()
+}
+
+#[expect(clippy::print_stderr, reason = "the answer follows on the same line")]
+pub(crate) fn ask(effect: &str) -> Result<(), Failure> {
+    eprint!("{}. Go on? [y/N] ", escape_line(effect));
+    let mut answer = String::new();
+    std::io::stdin()
+        .read_line(&mut answer)
+        .map_err(|error| Failure::io("cannot read the answer", error))?;
+    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+        Ok(())
+    } else {
+        Err(Failure::Declined(
+            "the answer was not y (--yes answers, --dry-run only shows)".to_owned(),
+        ))
+    }
+}

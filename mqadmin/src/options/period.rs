@@ -1,0 +1,73 @@
+//! The options that select a range of time.
+
+use clap::Args;
+
+use super::times::Moment;
+use crate::failure::Failure;
+
+/// Milliseconds since 1970. `None` leaves that side open.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TimeRange {
+    pub(crate) begin_ms: Option<i64>,
+    pub(crate) end_ms: Option<i64>,
+}
+
+impl TimeRange {
+    fn between(begin: Option<&Moment>, end: Option<&Moment>) -> Self {
+        Self {
+            begin_ms: begin.map(|time| time.ms),
+            end_ms: end.map(|time| time.ms),
+        }
+    }
+
+    fn in_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
+        match (self.begin_ms, self.end_ms) {
+            // The stock tool takes -1 for "no end".
+            (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
+                "{begin_option} is after {end_option}, so no message can match"
+            ))),
+            _ => Ok(self),
+        }
+    }
+}
+
+#[derive(Args, Default)]
+pub(crate) struct Period {
+    /// Stored not before, as yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    #[arg(long)]
+    pub(crate) begin: Option<Moment>,
+    /// Stored before
+    #[arg(long)]
+    pub(crate) end: Option<Moment>,
+}
+
+impl Period {
+    pub(crate) fn range(&self) -> TimeRange {
+        TimeRange::between(self.begin.as_ref(), self.end.as_ref())
+    }
+
+    pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
+        self.range().in_order("--begin", "--end")
+    }
+}
+
+/// A [`Period`] with the names that the stock tool has.
+#[derive(Args)]
+pub(crate) struct StockPeriod {
+    /// Stored not before, as yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    #[arg(short, long = "beginTimestamp")]
+    begin: Option<Moment>,
+    /// Stored before
+    #[arg(short, long = "endTimestamp")]
+    end: Option<Moment>,
+}
+
+impl StockPeriod {
+    pub(crate) fn range(&self) -> TimeRange {
+        TimeRange::between(self.begin.as_ref(), self.end.as_ref())
+    }
+
+    pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
+        self.range().in_order("--beginTimestamp", "--endTimestamp")
+    }
+}

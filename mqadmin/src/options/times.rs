@@ -1,0 +1,245 @@
+//! Reads times in the forms that people type.
+
+use std::str::FromStr;
+
+use jiff::{Span, SpanRelativeTo, Timestamp, Zoned, civil};
+
+use crate::output::time_zone::zone;
+
+/// Value in requests for resetting offsets that means "the end of the queue".
+pub(crate) const LATEST: i64 = -1;
+
+/// As milliseconds, these numbers lie in the first months of 1970. Whoever types one means seconds, or a date such as 20261228.
+const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
+
+/// The value of an option that is a time.
+#[derive(Clone)]
+pub(crate) struct Moment {
+    /// Since 1970.
+    pub(crate) ms: i64,
+    /// As it was typed, for messages.
+    pub(crate) text: String,
+}
+
+impl Moment {
+    fn read(text: &str, read: fn(&str) -> Result<i64, String>) -> Result<Self, String> {
+        let text = text.trim().to_owned();
+        Ok(Self {
+            ms: read(&text)?,
+            text,
+        })
+    }
+
+    pub(crate) fn due(text: &str) -> Result<Self, String> {
+        Self::read(text, due)
+    }
+
+    pub(crate) fn reset_target(text: &str) -> Result<Self, String> {
+        Self::read(text, reset_target)
+    }
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::read(text, moment)
+    }
+}
+
+/// Milliseconds since 1970 of a time given as an option.
+pub(crate) fn moment(text: &str) -> Result<i64, String> {
+    moment_or_hint(text, "now, beginning")
+}
+
+/// `words`: how the option's help names the two ends of time.
+fn moment_or_hint(text: &str, words: &str) -> Result<i64, String> {
+    let now = Timestamp::now().to_zoned(zone());
+    read(text, &now).ok_or_else(|| {
+        format!("\"{text}\" is not a time: use {words}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
+    })
+}
+
+/// As [`moment`], for the time at which a message is due.
+fn due(text: &str) -> Result<i64, String> {
+    let now = Timestamp::now().to_zoned(zone());
+    read_due(text, &now).ok_or_else(|| {
+        format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or milliseconds since 1970")
+    })
+}
+
+fn read_due(text: &str, now: &Zoned) -> Option<i64> {
+    match text.strip_prefix('+').or_else(|| text.strip_prefix("in ")) {
+        Some(span) => {
+            let due = now.checked_add(span.parse::<Span>().ok()?).ok()?;
+            Some(due.timestamp().as_millisecond())
+        }
+        None => read(text, now),
+    }
+}
+
+pub(crate) fn days_from_today(word: &str) -> Option<i8> {
+    match word.to_ascii_lowercase().as_str() {
+        "yesterday" => Some(-1),
+        "today" => Some(0),
+        "tomorrow" => Some(1),
+        _ => None,
+    }
+}
+
+/// `tomorrow 08:00`, or `yesterday` for the start of that day.
+fn on_named_day(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let (day, time) = text.split_once(' ').unwrap_or((text, "00:00"));
+    let day = now
+        .date()
+        .checked_add(Span::new().days(days_from_today(day)?))
+        .ok()?;
+    let local = day.to_datetime(time.trim().parse().ok()?);
+    Some(local.to_zoned(now.time_zone().clone()).ok()?.timestamp())
+}
+
+/// A length of time given as an option. A day has 24 hours.
+pub(crate) fn duration(text: &str) -> Result<std::time::Duration, String> {
+    let span = text.trim().parse::<Span>().ok();
+    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    signed
+        .and_then(|signed| signed.try_into().ok())
+        .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
+}
+
+/// A [`duration`] that is one or more whole hours.
+pub(crate) fn whole_hours(text: &str) -> Option<u128> {
+    let hour = std::time::Duration::from_secs(3600).as_nanos();
+    let length = duration(text).ok()?.as_nanos();
+    (length > 0 && length.is_multiple_of(hour)).then_some(length / hour)
+}
+
+/// As [`moment`], for resetting offsets. These requests have a special value for the end.
+pub(crate) fn reset_target(text: &str) -> Result<i64, String> {
+    if is_now(text) {
+        return Ok(LATEST);
+    }
+    moment_or_hint(text, "start, end")
+}
+
+fn is_now(text: &str) -> bool {
+    ["now", "end", "latest"]
+        .iter()
+        .any(|word| text.eq_ignore_ascii_case(word))
+}
+
+fn read(text: &str, now: &Zoned) -> Option<i64> {
+    if is_now(text) {
+        return Some(now.timestamp().as_millisecond());
+    }
+    let time = match text.to_ascii_lowercase().as_str() {
+        "beginning" | "earliest" | "start" => return Some(0),
+        _ if let Some(time) = on_named_day(text, now) => time,
+        _ if text.contains('#') => return stock(text, now),
+        _ => {
+            if let Ok(ms) = text.parse() {
+                return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
+            }
+            // Spans count only into the past, because no message was stored in the future. 13:00:05 is a time of day.
+            if let Ok(span) = text.parse::<Span>()
+                && span.is_negative()
+            {
+                now.checked_add(span).ok()?.timestamp()
+            } else if let Ok(time) = text.parse::<Timestamp>() {
+                time
+            } else {
+                let local = text.parse::<civil::DateTime>();
+                let today = |time| now.date().to_datetime(time);
+                let local = local.or_else(|_| text.parse().map(today)).ok()?;
+                local.to_zoned(now.time_zone().clone()).ok()?.timestamp()
+            }
+        }
+    };
+    Some(time.as_millisecond())
+}
+
+/// The stock tool's form, `yyyy-MM-dd#HH:mm:ss:SSS`.
+fn stock(text: &str, now: &Zoned) -> Option<i64> {
+    let (seconds, ms) = text.rsplit_once(':')?;
+    let ms: i64 = ms.parse().ok().filter(|ms| *ms >= 0)?;
+    let local = civil::DateTime::strptime("%Y-%m-%d#%H:%M:%S", seconds).ok()?;
+    let time = local.to_zoned(now.time_zone().clone()).ok()?;
+    time.timestamp().as_millisecond().checked_add(ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn in_shanghai(text: &str) -> Option<String> {
+        let now: Zoned = "2026-12-23T13:45:10.5+08:00[Asia/Shanghai]"
+            .parse()
+            .unwrap();
+        let time = Timestamp::from_millisecond(read(text, &now)?).unwrap();
+        let local = time.to_zoned(now.time_zone().clone());
+        Some(local.strftime("%Y-%m-%d %H:%M:%S%.f").to_string())
+    }
+
+    #[test]
+    fn times_are_read_as_people_type_them() {
+        for (typed, meant) in [
+            ("now", "2026-12-23 13:45:10.5"),
+            ("END", "2026-12-23 13:45:10.5"),
+            ("beginning", "1970-01-01 08:00:00"),
+            ("today", "2026-12-23 00:00:00"),
+            ("yesterday", "2026-12-22 00:00:00"),
+            ("Tomorrow", "2026-12-24 00:00:00"),
+            ("tomorrow 08:00", "2026-12-24 08:00:00"),
+            ("-2h", "2026-12-23 11:45:10.5"),
+            ("-1d12h", "2026-12-22 01:45:10.5"),
+            ("30 minutes ago", "2026-12-23 13:15:10.5"),
+            ("2026-12-23", "2026-12-23 00:00:00"),
+            ("2026-12-23 13:00", "2026-12-23 13:00:00"),
+            ("2026-12-23 13:00:05,017", "2026-12-23 13:00:05.017"),
+            ("2026-12-23T13:00:05.017", "2026-12-23 13:00:05.017"),
+            ("2026-12-23T05:00Z", "2026-12-23 13:00:00"),
+            ("2026-12-23 07:00+02:00", "2026-12-23 13:00:00"),
+            ("13:00", "2026-12-23 13:00:00"),
+            ("13:00:05", "2026-12-23 13:00:05"),
+            ("2026-12-23#13:00:05:017", "2026-12-23 13:00:05.017"),
+            ("1766466005017", "2025-12-23 13:00:05.017"),
+        ] {
+            assert_eq!(in_shanghai(typed).as_deref(), Some(meant), "{typed}");
+        }
+    }
+
+    #[test]
+    fn other_texts_are_refused_with_the_forms_that_are_read() {
+        for wrong in [
+            "someday",
+            "",
+            "-90",
+            "1766466005",
+            "20261228",
+            "2h",
+            "2026-13-01",
+            "25:00",
+            "2026-12-23#13:00",
+            "2026-12-23#13:00:05:x",
+            "-999999999d",
+        ] {
+            assert_eq!(in_shanghai(wrong), None, "{wrong}");
+        }
+        let told = moment("someday").unwrap_err();
+        assert!(
+            told.contains("\"someday\"") && told.contains("-2h"),
+            "{told}"
+        );
+    }
+
+    #[test]
+    fn the_end_is_a_number_of_its_own_for_a_reset() {
+        assert_eq!(reset_target("now"), Ok(-1));
+        assert_eq!(reset_target("end"), Ok(-1));
+        assert_eq!(reset_target("beginning"), Ok(0));
+        assert_eq!(reset_target("start"), Ok(0));
+        let hint = reset_target("banana").unwrap_err();
+        assert!(hint.contains("use start, end, "), "{hint}");
+        assert_eq!(reset_target("1700000000000"), Ok(1_700_000_000_000));
+    }
+}

@@ -1,0 +1,172 @@
+//! The types and parsers of options' values. A field of the type `String` is trimmed, and never empty.
+
+use std::fmt::Display;
+use std::ops::{Deref, RangeInclusive};
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use super::times;
+use crate::failure::Failure;
+
+/// Longest pause between two rounds, s.
+const MAX_SECONDS: f64 = 86_400.0;
+
+/// What is wrong with a value, as the words that follow the name of its option.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct WrongValue(pub(crate) String);
+
+impl WrongValue {
+    pub(crate) fn new(text: &str, expected: impl Display) -> Self {
+        Self(format!("is \"{text}\", it must be {expected}"))
+    }
+
+    /// The name of an option includes its dashes.
+    pub(crate) fn of(&self, name: &str) -> Failure {
+        Failure::Value {
+            name: name.to_owned(),
+            problem: self.0.clone(),
+        }
+    }
+}
+
+/// Any text, exactly as it was typed.
+#[derive(Clone)]
+pub(crate) struct FreeText(String);
+
+impl From<&str> for FreeText {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
+impl Deref for FreeText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// A trimmed text that may be empty, which means "none". Elsewhere an empty value is usually a variable that a script has not set, and
+/// taking it for a missing option would widen the command to all brokers or groups.
+#[derive(Clone)]
+pub(crate) struct OrEmpty(String);
+
+impl From<&str> for OrEmpty {
+    fn from(text: &str) -> Self {
+        Self(text.trim().to_owned())
+    }
+}
+
+impl Deref for OrEmpty {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Trimmed items that were separated by commas.
+#[derive(Clone, Default)]
+pub(crate) struct List(pub(crate) Vec<String>);
+
+impl From<&str> for List {
+    fn from(text: &str) -> Self {
+        Self(text.split(',').map(|item| item.trim().to_owned()).collect())
+    }
+}
+
+impl List {
+    pub(crate) fn non_empty(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .map(String::as_str)
+            .filter(|item| !item.is_empty())
+    }
+}
+
+pub(crate) fn integer<T: FromStr>(text: &str) -> Result<T, WrongValue> {
+    let text = text.trim();
+    text.parse()
+        .map_err(|_| WrongValue::new(text, "a whole number"))
+}
+
+pub(crate) fn check_range<T: PartialOrd + Display>(
+    number: T,
+    range: &RangeInclusive<T>,
+) -> Result<T, WrongValue> {
+    if range.contains(&number) {
+        return Ok(number);
+    }
+    Err(WrongValue(format!(
+        "is {number}, it must be from {} to {}",
+        range.start(),
+        range.end()
+    )))
+}
+
+pub(crate) fn within<T: FromStr + PartialOrd + Display + Clone>(
+    range: RangeInclusive<T>,
+) -> impl Fn(&str) -> Result<T, WrongValue> + Clone {
+    move |text| check_range(integer(text)?, &range)
+}
+
+pub(crate) fn boolean(text: &str) -> Result<bool, WrongValue> {
+    let text = text.trim();
+    text.to_ascii_lowercase()
+        .parse()
+        .map_err(|_| WrongValue::new(text, "true or false"))
+}
+
+/// Reads `90s` or `5m`, or a number of seconds, which may have a fraction.
+pub(crate) fn in_seconds(text: &str) -> Option<f64> {
+    let with_unit = || Some(times::duration(text).ok()?.as_secs_f64());
+    text.trim().parse().ok().or_else(with_unit)
+}
+
+/// A pause, as [`in_seconds`] reads it.
+pub(crate) fn seconds(text: &str) -> Result<Duration, WrongValue> {
+    let seconds = in_seconds(text)
+        .ok_or_else(|| WrongValue::new(text, "a length of time, such as 500ms, 90s or 5m"))?;
+    check_range(seconds, &(0.0..=MAX_SECONDS))
+        .map(Duration::from_secs_f64)
+        .map_err(|wrong| WrongValue(format!("{wrong} seconds")))
+}
+
+/// How often a command repeats.
+pub(crate) fn rounds(text: &str) -> Result<u64, WrongValue> {
+    within(1..=u64::from(u32::MAX))(text)
+}
+
+/// The meaning of one of a few words.
+pub(crate) fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, WrongValue> {
+    let text = text.trim();
+    let found = choices.iter().find(|(word, _)| *word == text);
+    found.map(|(_, meaning)| *meaning).ok_or_else(|| {
+        let mut words = Vec::from_iter(choices.iter().map(|(word, _)| *word));
+        let last = words.pop().unwrap_or_default();
+        WrongValue::new(text, format!("{} or {last}", words.join(", ")))
+    })
+}
+
+/// The variant that a word names. Unlike clap's own parser of enums, it words a mistake as the other options do.
+pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> {
+    let variants = T::value_variants();
+    let words = Vec::from_iter(variants.iter().filter_map(T::to_possible_value));
+    let choices = words.iter().zip(variants);
+    let choices = Vec::from_iter(choices.map(|(word, variant)| (word.get_name(), *variant)));
+    T::from_str(text, false).or_else(|_| choice(text, &choices))
+}
+
+/// Refuses an option that is given without what it needs. Options that exclude each other say so with `conflicts_with`.
+pub(crate) fn refuse_without(is_lacking: bool, option: &str, needed: &str) -> Result<(), Failure> {
+    if is_lacking {
+        return Err(Failure::Usage(format!(
+            "{option} has no effect without {needed}"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Tables whose columns are declared once for text and JSON.
+
+use serde_json::{Map, Value};
+
+use super::report::{Colour, Report, Row};
+
+/// Heading, name in JSON, and the function that returns the cell of a row. A column without heading is only in JSON,
+/// one without name only in text.
+pub(crate) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
+
+/// Heading of a column that is only in text, and the function that returns the cell of a row.
+pub(crate) type TextColumn<T> = (&'static str, fn(&T) -> Cell);
+
+/// The value of a row in a column.
+pub(crate) struct Cell {
+    json: Value,
+    text: Option<String>,
+    row_colour: Option<Colour>,
+}
+
+/// The same value in text and JSON. Null is shown as an empty text.
+pub(crate) fn same(value: impl Into<Value>) -> Cell {
+    let json = value.into();
+    Cell {
+        json,
+        text: None,
+        row_colour: None,
+    }
+}
+
+/// A value whose text differs from its JSON.
+pub(crate) fn shown(value: impl Into<Value>, text: impl ToString) -> Cell {
+    Cell {
+        json: value.into(),
+        text: Some(text.to_string()),
+        row_colour: None,
+    }
+}
+
+impl Cell {
+    /// Colours the whole row of this cell. The column must have a heading.
+    pub(crate) fn colour_row(mut self, colour: Option<Colour>) -> Self {
+        self.row_colour = colour;
+        self
+    }
+
+    pub(crate) fn colour_row_if(self, condition: bool, colour: Colour) -> Self {
+        self.colour_row(condition.then_some(colour))
+    }
+
+    fn into_text(self) -> String {
+        self.text.unwrap_or_else(|| match self.json {
+            Value::Null => String::new(),
+            Value::String(text) => text,
+            other => other.to_string(),
+        })
+    }
+}
+
+fn text_row(cells: impl Iterator<Item = Cell>) -> Row {
+    let mut row = Row::default();
+    for cell in cells {
+        row.colour = row.colour.or(cell.row_colour);
+        row.cells.push(cell.into_text());
+    }
+    row
+}
+
+fn headings_and_rows<T>(rows: &[T], columns: &[Column<T>]) -> (Vec<&'static str>, Vec<Row>) {
+    let headed = || columns.iter().filter(|(heading, ..)| !heading.is_empty());
+    let headings = headed().map(|(heading, ..)| *heading).collect();
+    let cells = |row: &T| text_row(headed().map(|(_, _, cell)| cell(row)));
+    (headings, rows.iter().map(cells).collect())
+}
+
+/// The JSON form of a table: a list with an object for each row.
+pub(crate) fn json_rows<T>(rows: &[T], columns: &[Column<T>]) -> Value {
+    let object = |row: &T| -> Map<String, Value> {
+        let named = columns.iter().filter(|(_, name, _)| !name.is_empty());
+        let fields = named.map(|(_, name, cell)| ((*name).to_owned(), cell(row).json));
+        fields.collect()
+    };
+    rows.iter().map(object).collect()
+}
+
+impl Report {
+    /// Adds a table to the text; the JSON form is a list with an object for each row.
+    pub(crate) fn columns<T>(self, rows: &[T], columns: &[Column<T>]) -> Self {
+        let (headings, text) = headings_and_rows(rows, columns);
+        self.table(headings, text, None)
+            .with_json(json_rows(rows, columns))
+    }
+
+    /// Adds a table to the text only. A narrow screen leaves out the `spare` columns.
+    pub(crate) fn screen_columns<T>(
+        self,
+        rows: &[T],
+        columns: &[Column<T>],
+        spare: &'static [&'static str],
+    ) -> Self {
+        let (headings, text) = headings_and_rows(rows, columns);
+        self.table(headings, text, Some(spare))
+    }
+
+    /// Adds a table to the text only.
+    pub(crate) fn text_columns<T>(
+        self,
+        rows: impl IntoIterator<Item = T>,
+        columns: &[TextColumn<T>],
+    ) -> Self {
+        let headings: Vec<&'static str> = columns.iter().map(|(heading, _)| *heading).collect();
+        let cells = |row: T| text_row(columns.iter().map(|(_, cell)| cell(&row)));
+        self.table(headings, rows.into_iter().map(cells).collect(), None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::output::report::Form;
+
+    #[test]
+    fn a_cell_colours_its_row() {
+        let columns: &[Column<i64>] = &[
+            ("#Lag", "", |lag| {
+                same(*lag).colour_row_if(*lag > 0, Colour::Red)
+            }),
+            ("#Group", "", |_| same("G")),
+        ];
+        let (_, rows) = headings_and_rows(&[0, 1], columns);
+        assert_eq!((rows[0].colour, rows[1].colour), (None, Some(Colour::Red)));
+    }
+
+    #[test]
+    fn a_column_is_in_text_and_json_or_in_one_of_them() {
+        let columns: &[Column<(i64, Option<&str>)>] = &[
+            ("#Offset", "offset", |row| same(row.0)),
+            ("#Size", "", |row| same(row.0 * 2)),
+            ("", "exact", |row| same(row.0)),
+            ("#Group", "group", |row| same(row.1)),
+            ("#Ready", "ready", |row| shown(row.0 > 1, "-")),
+        ];
+        let rows = [(1, Some("G")), (20, None)];
+        let report = Report::default().columns(&rows, columns);
+        let text = "#Offset  #Size  #Group  #Ready\n1        2      G       -\n20       40             -\n";
+        assert_eq!(report.to_string_in(Form::Text, false), text);
+        let objects = json!([
+            { "offset": 1, "exact": 1, "group": "G", "ready": false },
+            { "offset": 20, "exact": 20, "group": null, "ready": true },
+        ]);
+        assert_eq!(
+            report.to_string_in(Form::Json, true),
+            format!("{objects}\n")
+        );
+    }
+}

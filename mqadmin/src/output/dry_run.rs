@@ -1,0 +1,110 @@
+//! `--dry-run`: shows the requests that would have changed something.
+
+use minimq_client::Admin;
+use minimq_client::admin::PlannedRequest;
+use minimq_protocol::code::request;
+use serde_json::{Map, Value, json};
+
+use super::columns::{same, shown};
+use super::report::Report;
+
+/// Longest value shown.
+const LONGEST: usize = 200;
+
+/// The requests that would have been sent.
+pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
+    let mut planned = admin.planned();
+    // Requests to several servers were recorded in random order, so sort them.
+    for same in planned.chunk_by_mut(|a, b| a.code == b.code) {
+        same.sort_by(|a, b| a.addr.cmp(&b.addr));
+    }
+    planned
+}
+
+/// Replaces a report about changes by a list of the requests that would have been sent.
+pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> Report {
+    let planned = requests(admin);
+
+    if planned.is_empty() {
+        // The command changes nothing, or has itself shown what it would do.
+        return report;
+    }
+    Report::default()
+        .missing(report.not_done().to_vec())
+        .with_warnings(report.warnings().to_vec())
+        .lines(resizes.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
+        .line("Nothing was changed. These requests would be sent:")
+        .columns(
+            &planned,
+            &[
+                ("#Addr", "addr", |one| same(&*one.addr)),
+                ("#Code", "code", |one| same(one.code)),
+                ("#Request", "name", |one| same(name(one.code))),
+                ("#Fields", "fields", |one| {
+                    shown(fields_json(one), fields(one))
+                }),
+                ("", "body", |one| same(masked_body(&one.body))),
+            ],
+        )
+        .wrap_json(|requests| {
+            let mut plan = json!({ "dryRun": true, "requests": requests });
+            if !resizes.is_empty() {
+                plan["resizes"] = json!(resizes);
+            }
+            plan
+        })
+}
+
+fn fields_json(one: &PlannedRequest) -> Map<String, Value> {
+    one.fields
+        .iter()
+        .map(|(key, value)| (key.clone(), masked(key, value).into()))
+        .collect()
+}
+
+pub(crate) fn name(code: i32) -> &'static str {
+    request::name(code).unwrap_or("unknown")
+}
+
+fn fields(one: &PlannedRequest) -> String {
+    let mut parts: Vec<String> = one
+        .fields
+        .iter()
+        .map(|(key, value)| format!("{key}={}", masked(key, value)))
+        .collect();
+    if !one.body.is_empty() {
+        let body: String = masked_body(&one.body).chars().take(LONGEST).collect();
+        parts.push(body.trim_end().replace('\n', ", "));
+    }
+    parts.join(" ")
+}
+
+/// Hides secrets.
+fn masked<'v>(key: &str, value: &'v str) -> &'v str {
+    match key {
+        "secretKey" | "tls.server.keyPassword" => "***",
+        _ => value,
+    }
+}
+
+/// Hides secrets in a body with lines `key=value`.
+fn masked_body(body: &str) -> String {
+    let line = |line: &str| match line.split_once('=') {
+        Some((key, value)) => format!("{key}={}", masked(key, value)),
+        None => line.to_owned(),
+    };
+    body.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_among_settings_are_hidden() {
+        assert_eq!(
+            masked_body("a=b=c\nsecretKey=s\ntls.server.keyPassword=p\n"),
+            "a=b=c\nsecretKey=***\ntls.server.keyPassword=***\n"
+        );
+    }
+}

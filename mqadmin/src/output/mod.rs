@@ -1,0 +1,9 @@
+//! What commands print: reports with tables for people and JSON for scripts, and the formatting of their values.
+
+pub(crate) mod columns;
+pub(crate) mod dry_run;
+pub(crate) mod report;
+mod table;
+pub(crate) mod terminal;
+pub(crate) mod text;
+pub(crate) mod time_zone;

@@ -1,0 +1,308 @@
+//! The output of a command: lines and tables for people, a JSON value for scripts, and what could not be done. All output
+//! passes through here, where the control characters in users' text are escaped.
+
+use std::io::{ErrorKind, IsTerminal, Write};
+
+use minimq_common::internal::{escape_line, escape_lines};
+use serde_json::Value;
+
+pub(crate) use super::table::{Colour, Row};
+use super::{table, terminal};
+use crate::dialect;
+use crate::failure::Failure;
+
+/// The width of a terminal that does not report one.
+const DEFAULT_WIDTH: usize = 100;
+
+/// Form of the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Form {
+    /// For people.
+    #[default]
+    Text,
+    /// For scripts.
+    Json,
+}
+
+/// A part of the text.
+#[derive(Debug)]
+enum Block {
+    Line(Option<Colour>, String),
+    Table {
+        headings: Vec<&'static str>,
+        rows: Vec<Row>,
+        /// Columns that a narrow screen leaves out, starting with the first. With `None`, only the plain dialect is fitted.
+        spare: Option<&'static [&'static str]>,
+    },
+}
+
+/// The result of a command.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    blocks: Vec<Block>,
+    json: Value,
+    partly: Vec<String>,
+    warnings: Vec<String>,
+    /// Everything has been shown already.
+    quiet: bool,
+    found_nothing: bool,
+}
+
+impl Report {
+    /// A report with this JSON value.
+    pub(crate) fn new(json: Value) -> Self {
+        Self {
+            json,
+            ..Self::default()
+        }
+    }
+
+    /// An empty report, for commands that have already printed everything.
+    pub(crate) fn shown() -> Self {
+        Self {
+            quiet: true,
+            ..Self::default()
+        }
+    }
+
+    /// One line of text. In JSON it is `{"done": line}`.
+    pub(crate) fn done(line: impl Into<String>) -> Self {
+        let line = line.into();
+        Self::new(serde_json::json!({ "done": line })).line(line)
+    }
+
+    pub(crate) fn with_json(mut self, json: Value) -> Self {
+        self.json = json;
+        self
+    }
+
+    pub(crate) fn json(&self) -> &Value {
+        &self.json
+    }
+
+    /// Adds a field to a JSON object.
+    pub(crate) fn with_field(mut self, name: &str, value: Value) -> Self {
+        if let Some(fields) = self.json.as_object_mut() {
+            fields.insert(name.to_owned(), value);
+        }
+        self
+    }
+
+    /// Replaces the JSON value by one that contains it.
+    pub(crate) fn wrap_json(mut self, wrap: impl FnOnce(Value) -> Value) -> Self {
+        self.json = wrap(self.json);
+        self
+    }
+
+    /// Stands for a section that could not be read.
+    pub(crate) fn failed(failure: Failure) -> Self {
+        Self::default().partly(failure.describe())
+    }
+
+    /// Appends another report: its text after an empty line, and its JSON as the field `name`.
+    pub(crate) fn section(mut self, name: &str, part: Self) -> Self {
+        if !self.blocks.is_empty() && !part.blocks.is_empty() {
+            self = self.line("");
+        }
+        self.blocks.extend(part.blocks);
+        self.with_field(name, part.json)
+            .missing(part.partly)
+            .with_warnings(part.warnings)
+    }
+
+    /// Removes the text.
+    pub(crate) fn without_text(mut self) -> Self {
+        self.blocks.clear();
+        self
+    }
+
+    pub(crate) fn line(mut self, line: impl Into<String>) -> Self {
+        self.blocks
+            .push(Block::Line(None, escape_line(&line.into()).into_owned()));
+        self
+    }
+
+    pub(crate) fn lines(self, lines: impl IntoIterator<Item = String>) -> Self {
+        lines.into_iter().fold(self, Self::line)
+    }
+
+    /// Adds a text whose line breaks are meant to be shown.
+    pub(crate) fn paragraph(self, text: &str) -> Self {
+        text.lines().fold(self, Self::line)
+    }
+
+    pub(crate) fn painted(mut self, colour: Colour, line: impl Into<String>) -> Self {
+        self.blocks.push(Block::Line(
+            Some(colour),
+            escape_line(&line.into()).into_owned(),
+        ));
+        self
+    }
+
+    /// Adds a table. With `spare` it is made to fit on the screen, first by leaving out these columns.
+    pub(crate) fn table(
+        mut self,
+        headings: Vec<&'static str>,
+        mut rows: Vec<Row>,
+        spare: Option<&'static [&'static str]>,
+    ) -> Self {
+        for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
+            *cell = escape_line(cell).into_owned();
+        }
+        self.blocks.push(Block::Table {
+            headings,
+            rows,
+            spare,
+        });
+        self
+    }
+
+    /// Adds something that could not be done. The exit status becomes 4.
+    pub(crate) fn partly(mut self, what: impl Into<String>) -> Self {
+        self.partly.push(what.into());
+        self
+    }
+
+    pub(crate) fn missing(mut self, what: impl IntoIterator<Item = String>) -> Self {
+        self.partly.extend(what);
+        self
+    }
+
+    /// Adds what the user should know although the command was done. It goes to standard error, and leaves the exit status as it is.
+    pub(crate) fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
+        self.warnings.extend(warnings);
+        self
+    }
+
+    /// Marks a deletion of something that does not exist, which needs no confirmation.
+    pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
+        self.found_nothing = is_absent;
+        self
+    }
+
+    pub(crate) fn has_found_nothing(&self) -> bool {
+        self.found_nothing && self.partly.is_empty()
+    }
+
+    pub(crate) fn without_warnings(mut self, printed: &[String]) -> Self {
+        self.warnings.retain(|warning| !printed.contains(warning));
+        self
+    }
+
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// What was not done.
+    pub(crate) fn not_done(&self) -> &[String] {
+        &self.partly
+    }
+
+    /// `one_line` writes JSON without line breaks, for commands that print many documents.
+    pub(crate) fn to_string_in(&self, form: Form, one_line: bool) -> String {
+        if self.quiet {
+            return String::new();
+        }
+        let json = match form {
+            Form::Text => return self.to_text(is_coloured()),
+            Form::Json if one_line => self.json.to_string(),
+            Form::Json => serde_json::to_string_pretty(&self.json).unwrap_or_default(),
+        };
+        format!("{}\n", escape_lines(&json))
+    }
+
+    fn to_text(&self, coloured: bool) -> String {
+        let mut out = String::new();
+        for block in &self.blocks {
+            match block {
+                Block::Line(Some(colour), line) if coloured => {
+                    out.push_str(&colour.paint(line));
+                    out.push('\n');
+                }
+                Block::Line(_, line) => {
+                    out.push_str(line);
+                    out.push('\n');
+                }
+                Block::Table {
+                    headings,
+                    rows,
+                    spare,
+                } => match spare.zip(terminal::width()) {
+                    _ if dialect::is_plain() => {
+                        let (spare, width) = (
+                            spare.unwrap_or_default(),
+                            terminal::width().unwrap_or(DEFAULT_WIDTH),
+                        );
+                        table::append_plain(
+                            &mut out,
+                            headings,
+                            rows.clone(),
+                            spare,
+                            width,
+                            coloured,
+                        );
+                    }
+                    Some((spare, width)) => {
+                        let (mut headings, mut rows) = (headings.clone(), rows.clone());
+                        table::fit(&mut headings, &mut rows, spare, width);
+                        table::append(&mut out, &headings, &rows, coloured);
+                    }
+                    None => table::append(&mut out, headings, rows, coloured),
+                },
+            }
+        }
+        out
+    }
+}
+
+/// Colours are used on a terminal, unless the user has set NO_COLOR.
+fn is_coloured() -> bool {
+    std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
+}
+
+/// Prints one line to standard error.
+#[expect(clippy::print_stderr, reason = "the one place that does it")]
+pub(crate) fn warn(line: &str) {
+    eprintln!("{}", escape_line(line));
+}
+
+/// Prints one line to standard output.
+pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
+    print(&format!("{}\n", escape_line(line)))
+}
+
+/// Prints our own text, or text that is escaped already, to standard output. A closed pipe is not reported as an error.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::ReaderGone),
+        other => other.map_err(|error| Failure::io("cannot write to standard output", error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn colour_is_there_only_where_it_is_wanted() {
+        let row = Row {
+            cells: vec!["broker-a".to_owned()],
+            colour: Some(Colour::Red),
+        };
+        let report = Report::new(json!({ "a": 1 }))
+            .painted(Colour::Green, "well")
+            .table(vec!["#Broker"], vec![row], None);
+        assert_eq!(report.to_text(false), "well\n#Broker\nbroker-a\n");
+        let coloured = report.to_text(true);
+        assert!(coloured.contains("\x1b[32mwell\x1b[0m\n"), "{coloured:?}");
+        assert!(
+            coloured.contains("\x1b[31mbroker-a\x1b[0m\n"),
+            "{coloured:?}"
+        );
+        assert_eq!(report.to_string_in(Form::Json, true), "{\"a\":1}\n");
+        assert_eq!(Report::shown().to_string_in(Form::Json, true), "");
+    }
+}

@@ -1,0 +1,108 @@
+//! Formats text for people: counts, times, sizes.
+
+/// A text of users as one line of at most `most` characters. A terminal would obey control characters.
+pub(crate) fn one_line(text: &str, most: usize) -> String {
+    let plain = |c: char| if c.is_control() { ' ' } else { c };
+    let mut line: String = text.chars().take(most).map(plain).collect();
+    line.extend(text.chars().nth(most).map(|_| '…'));
+    line
+}
+
+/// Quotes a word for a shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:,@+".contains(c);
+    if word.chars().all(plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', "'\\''"))
+}
+
+/// `yyyy-MM-dd HH:mm:ss,SSS` in the machine's time zone; empty for no time.
+pub(crate) fn time(ms: i64) -> String {
+    if ms <= 0 {
+        return String::new();
+    }
+    format!("{},{:03}", seconds(ms), ms.rem_euclid(1000))
+}
+
+/// `yyyy-MM-dd HH:mm:ss` in the machine's time zone; `N/A` for no time.
+pub(crate) fn time_or_na(ms: i64) -> String {
+    if ms <= 0 {
+        return "N/A".to_owned();
+    }
+    seconds(ms)
+}
+
+fn seconds(ms: i64) -> String {
+    let time = jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX);
+    let zoned = time.to_zoned(crate::output::time_zone::zone());
+    zoned.strftime("%Y-%m-%d %H:%M:%S").to_string()
+}
+
+/// ms since 1970.
+pub(crate) fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// `1 message`, `2 messages`.
+pub(crate) fn count(number: impl ToString, one: &str) -> String {
+    count_as(number, one, &format!("{one}s"))
+}
+
+/// `1 message waits`, `2 messages wait`.
+pub(crate) fn count_as(number: impl ToString, one: &str, several: &str) -> String {
+    let number = number.to_string();
+    let words = if number == "1" { one } else { several };
+    format!("{number} {words}")
+}
+
+/// `36 hours`, `30 days`.
+pub(crate) fn hours(hours: i64) -> String {
+    if hours > 0 && hours % 24 == 0 {
+        count(hours / 24, "day")
+    } else {
+        count(hours, "hour")
+    }
+}
+
+/// `66 s`, `3 min`, `5 h`, `4 days`.
+pub(crate) fn span(time: std::time::Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// `1.5 GiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+    let mut value = bytes as f64 / 1024.0;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS.get(unit).copied().unwrap_or("TiB"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_time_is_shown_as_none() {
+        assert_eq!((time(0), time_or_na(0)), (String::new(), "N/A".to_owned()));
+    }
+
+    #[test]
+    fn sizes_have_units() {
+        assert_eq!(size(1023), "1023 B");
+        assert_eq!(size(1536), "1.5 KiB");
+        assert_eq!(size(5 << 40), "5.0 TiB");
+    }
+}
