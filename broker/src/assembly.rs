@@ -257,7 +257,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let catalog = service!(Catalog {
         uses [config, identity, clock, store, log, metadata, positions, pulls, filters, quotas,
             replication, peers, access, stopping],
-        starts_empty [turn, view, rounds],
+        starts_empty [sync, view, rounds],
         keys: key_overlay,
         name_servers,
     });

@@ -114,7 +114,7 @@ impl Broker {
         ] {
             problems.add(Degraded, kind, reason);
         }
-        problems.extend(self.catalog.pauses());
+        problems.extend(self.catalog.paused_topics_problem());
         if let Some(Some(proxy)) = self.proxy.get() {
             for problem in proxy.problems().problems {
                 problems.add(problem.impact, Kind::Proxy, Some(problem.reason));

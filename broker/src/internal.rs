@@ -96,7 +96,7 @@ pub fn membership(running: &Running) -> Membership {
         is_sick: broker.replication.sickness().is_some(),
         in_sync: in_sync.len(),
         required: keys.store.min_in_sync_replicas,
-        standing: broker.catalog.standing(),
+        standing: broker.catalog.membership(),
         catalog_has_had_no_user: broker
             .catalog
             .latest()

@@ -1,4 +1,6 @@
-//! Writes entries and their effects to the journal, many in each record, and the catalog's version last.
+//! Applies entries of the catalog (the cluster-wide settings on the name servers) at a master. Each batch of entries is
+//! written to the journal together with its effects on the broker's tables, which also updates the local copy of the
+//! catalog. The catalog version is written last. An entry that cannot be applied stays *pending* and is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +14,13 @@ use crate::metadata::Shortening;
 use crate::state::{Change, CopyEdit};
 
 use super::kinds::{JOURNALLED, is_journalled, is_stored_when_applied};
-use super::{Catalog, Work};
+use super::{Catalog, SyncState};
 
-/// After so many entries, acknowledgements and offsets get the journal again.
+/// Maximum number of entries per batch. The journal is unlocked between batches, so that acknowledgements and offsets
+/// can be written.
 pub(super) const BATCH_LEN: usize = 256;
 
-/// The effects of some entries of one kind. The tables do not show them yet.
+/// The effects of a batch of entries of one kind, not yet visible in the tables.
 pub(super) struct Batch<'a> {
     pub(super) content: &'a Content,
     pub(super) unplaced: &'a mut BTreeSet<String>,
@@ -25,7 +28,7 @@ pub(super) struct Batch<'a> {
     pub(super) added_groups: usize,
     pub(super) shortenings: Vec<Shortening>,
     /// An operator has set `fileReservedTime`.
-    pub(super) sets_log_time: bool,
+    pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
     topics_version: DataVersion,
     groups_version: DataVersion,
@@ -53,27 +56,28 @@ impl Batch<'_> {
     }
 }
 
-/// What the name servers have to be told after a round.
-enum RouteNews {
+/// The topics to register with the name servers after the entries are applied.
+enum RouteChanges {
     None,
     One(Arc<TopicConfig>),
     All,
 }
 
 impl Catalog {
-    /// An error is one of the journal. What the set cannot apply stays pending instead.
-    pub(super) fn apply(&self, work: &mut Work, content: &Content) -> Result<(), Refusal> {
-        self.add_dependents(work, content);
-        self.set_aside_unjournalled(work, content);
-        let mut news = RouteNews::None;
-        let applied = self.apply_in_order(work, content, &mut news);
-        match news {
-            RouteNews::None => {}
-            RouteNews::One(topic) => self.metadata.registration.topic_changed(&topic),
-            RouteNews::All => self.metadata.registration.changed(),
+    /// Applies the entries in `sync.unapplied`. Fails only on a journal error: an entry that cannot be applied stays
+    /// pending instead.
+    pub(super) fn apply(&self, sync: &mut SyncState, content: &Content) -> Result<(), Refusal> {
+        self.add_dependents(sync, content);
+        self.exclude_unjournalled(sync, content);
+        let mut route_changes = RouteChanges::None;
+        let applied = self.apply_in_order(sync, content, &mut route_changes);
+        match route_changes {
+            RouteChanges::None => {}
+            RouteChanges::One(topic) => self.metadata.registration.topic_changed(&topic),
+            RouteChanges::All => self.metadata.registration.changed(),
         }
         applied?;
-        if self.copy().version().as_ref() != Some(&content.version) {
+        if self.local_copy().version().as_ref() != Some(&content.version) {
             let complete = CopyEdit::Complete(content.version.clone());
             self.log
                 .journal
@@ -83,17 +87,18 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn take_secrets(&self, content: &Content) {
-        self.note_outcome(&Kind::User.key(""), self.apply_users(content).err());
+    pub(super) fn apply_user_entries(&self, content: &Content) {
+        self.record_outcome(&Kind::User.key(""), self.apply_users(content).err());
     }
 
-    /// An entry of a later release may hold a secret too.
-    fn set_aside_unjournalled(&self, work: &mut Work, content: &Content) {
-        work.unapplied.retain(|key| match Kind::split(key) {
+    /// Keeps users and entries of unknown kinds out of the journal. Users hold passwords, and a kind from a later
+    /// release may hold secrets too.
+    fn exclude_unjournalled(&self, sync: &mut SyncState, content: &Content) {
+        sync.unapplied.retain(|key| match Kind::split(key) {
             Some((kind, _)) => is_journalled(kind),
             None => {
                 let why = "this release does not know such entries: upgrade the broker";
-                self.note_outcome(
+                self.record_outcome(
                     key,
                     content.entries.contains_key(key).then(|| why.to_owned()),
                 );
@@ -105,15 +110,15 @@ impl Catalog {
     /// Removals come last and in reverse, so that nothing in force refers to what is gone.
     fn apply_in_order(
         &self,
-        work: &mut Work,
+        sync: &mut SyncState,
         content: &Content,
-        news: &mut RouteNews,
+        route_changes: &mut RouteChanges,
     ) -> Result<(), Refusal> {
         let stores = JOURNALLED.iter().map(|kind| (*kind, true));
         let removals = JOURNALLED.iter().rev().map(|kind| (*kind, false));
         for (kind, exists) in stores.chain(removals) {
             let prefix = kind.key("");
-            let keys = work
+            let keys = sync
                 .unapplied
                 .range(prefix.clone()..)
                 .take_while(|key| key.starts_with(&prefix));
@@ -121,14 +126,15 @@ impl Catalog {
                 .filter(|key| content.entries.contains_key(*key) == exists)
                 .cloned()
                 .collect();
-            // A mark has to delete right after it has looked for new messages. A broker key is checked against those before it.
+            // Tombstones and broker keys are applied singly: a topic must be deleted right after the check for new
+            // messages, and a broker key is validated against the keys applied before it.
             let len = if is_stored_when_applied(kind) {
                 1
             } else {
                 BATCH_LEN
             };
             for keys in keys.chunks(len) {
-                self.apply_batch(work, content, keys, news)?;
+                self.apply_batch(sync, content, keys, route_changes)?;
             }
         }
         Ok(())
@@ -136,20 +142,20 @@ impl Catalog {
 
     fn apply_batch(
         &self,
-        work: &mut Work,
+        sync: &mut SyncState,
         content: &Content,
         keys: &[String],
-        news: &mut RouteNews,
+        route_changes: &mut RouteChanges,
     ) -> Result<(), Refusal> {
-        // It need not become durable: the next master applies what it lacks.
+        // No need to wait for durability: after a failover, the new master applies whatever it lacks.
         let mut writer = self.log.journal.writer()?;
         let mut batch = Batch {
             content,
-            unplaced: &mut work.unplaced,
+            unplaced: &mut sync.unplaced,
             added_topics: 0,
             added_groups: 0,
             shortenings: Vec::new(),
-            sets_log_time: false,
+            sets_log_retention: false,
             changes: Vec::new(),
             topics_version: self.metadata.topics.version(),
             groups_version: self.metadata.groups.version(),
@@ -163,14 +169,15 @@ impl Catalog {
         for change in &batch.changes {
             match change {
                 Change::Topic(_, topic)
-                    if matches!(news, RouteNews::None) && !self.log.catch_up.has_left(topic) =>
+                    if matches!(route_changes, RouteChanges::None)
+                        && !self.log.catch_up.has_left(topic) =>
                 {
-                    *news = RouteNews::One(topic.base.clone());
+                    *route_changes = RouteChanges::One(topic.base.clone());
                 }
-                Change::Topic(..) | Change::TopicsVersion(_) => *news = RouteNews::All,
+                Change::Topic(..) | Change::TopicsVersion(_) => *route_changes = RouteChanges::All,
                 Change::TopicDeleted(_, topic) => {
                     deleted.push(topic.clone());
-                    *news = RouteNews::All;
+                    *route_changes = RouteChanges::All;
                 }
                 _ => {}
             }
@@ -181,20 +188,20 @@ impl Catalog {
             .iter()
             .filter(|topic| !self.metadata.topics.contains(topic))
         {
-            self.after_mark(topic);
+            self.on_topic_deleted(topic);
         }
         written?;
         self.metadata
             .finish_shortenings(&mut writer, &batch.shortenings)?;
         drop(writer);
-        if batch.sets_log_time {
+        if batch.sets_log_retention {
             self.log.note_requested_time();
         }
         for (key, outcome) in outcomes {
             if outcome.is_ok() {
-                work.unapplied.remove(key);
+                sync.unapplied.remove(key);
             }
-            self.note_outcome(
+            self.record_outcome(
                 key,
                 outcome.err().map(|refusal| refusal.remark.into_owned()),
             );
@@ -202,15 +209,17 @@ impl Catalog {
         Ok(())
     }
 
-    /// A setting enters the copy before its effects, so that a rebuilt catalog has it even if it is pending. A mark or a removal
-    /// enters it after them, because the copy is all that says whether they are done. So does a broker key, which slaves
-    /// obey as soon as the copy has it.
+    /// Adds an entry's effects, and the matching update of the local copy, to the batch.
+    ///
+    /// An ordinary setting is stored in the copy before its effects, so that a catalog rebuilt from the copy includes
+    /// pending settings. Tombstones and removals are stored after their effects, because only the copy records that
+    /// they are done. Broker keys are also stored last, because slaves apply them as soon as they are in the copy.
     fn add_to_batch(&self, key: &str, batch: &mut Batch<'_>) -> Result<(), Refusal> {
         let Some((kind, name)) = Kind::split(key) else {
             return Ok(());
         };
         let entry = batch.content.entries.get(key);
-        let edit = (!self.copy().has(key, entry)).then(|| {
+        let edit = (!self.local_copy().has(key, entry)).then(|| {
             Change::Catalog(entry.map_or_else(
                 || CopyEdit::Remove(key.to_owned()),
                 |entry| CopyEdit::Store(entry.clone()),
@@ -227,10 +236,11 @@ impl Catalog {
         Ok(())
     }
 
-    /// For an entry that is about to change a table. If the copy has it already, somebody has edited the table's file.
+    /// Called before an entry changes a table. Warns if the local copy already has the entry, which means that the
+    /// table's file was edited by hand.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
-        if self.copy().has(&key, batch.content.entries.get(&key))
+        if self.local_copy().has(&key, batch.content.entries.get(&key))
             && self.view.lock().verdict.is_none()
         {
             tracing::warn!(
@@ -239,7 +249,7 @@ impl Catalog {
         }
     }
 
-    fn note_outcome(&self, key: &str, why_pending: Option<String>) {
+    fn record_outcome(&self, key: &str, why_pending: Option<String>) {
         let pending = &mut self.view.lock().pending;
         match why_pending {
             None => _ = pending.remove(key),

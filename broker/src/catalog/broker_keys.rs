@@ -1,5 +1,6 @@
-//! The broker keys of `mqadmin cluster alter`. Each member obeys those in its set's copy, so the master checks an entry before it
-//! puts it there.
+//! Broker configuration keys that `mqadmin cluster alter` sets for the whole cluster, through the catalog. A master and
+//! its slaves use a key as soon as it is in their local copy of the catalog, so the master validates each entry before
+//! storing it there.
 
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::internal::catalog::content::Edits;
@@ -12,23 +13,23 @@ use crate::config::{BrokerConfig, cluster_key};
 use crate::log::PendingChange;
 
 use super::apply::Batch;
-use super::{Catalog, Sender};
+use super::{Catalog, Requester};
 
 impl Catalog {
-    /// `None` lets each broker's own value count again.
+    /// Sets a key for all brokers. `None` unsets it, so that each broker's local value applies again.
     pub(crate) async fn change_broker_key(
         &self,
         key: &str,
         value: Option<&str>,
-        sender: &dyn Sender,
+        sender: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         let key = cluster_key(key).map_err(Refusal::error)?;
-        self.change_for(sender, |catalog, edits| {
-            let earlier: BrokerKeyEntry = catalog.get(key)?.unwrap_or_default();
+        self.change_authorized(sender, |catalog, edits| {
+            let previous: BrokerKeyEntry = catalog.get(key)?.unwrap_or_default();
             let entry = value.map(|value| BrokerKeyEntry {
-                at_ms: self.clock.now_ms().max(earlier.at_ms + 1),
+                at_ms: self.clock.now_ms().max(previous.at_ms + 1),
                 value: value.to_owned(),
-                ..earlier
+                ..previous
             });
             self.check_broker_key(key, entry.as_ref())?;
             match entry {
@@ -40,7 +41,8 @@ impl Catalog {
         .await
     }
 
-    /// Returns the configuration with this entry, unless it contradicts other keys or the topics of this set.
+    /// Returns the configuration that would result from `entry`. Fails if that conflicts with other keys or with this
+    /// broker's topics.
     pub(super) fn check_broker_key(
         &self,
         key: &str,
@@ -59,7 +61,8 @@ impl Catalog {
         Ok(after)
     }
 
-    /// A new value is a request, and so may shorten the time of stored messages. A removal does not.
+    /// Applies a changed or removed key. A new value is an operator's explicit request, so it may shorten the retention
+    /// of stored messages. A removal never does.
     pub(super) fn apply_broker_key(
         &self,
         key: &str,
@@ -68,7 +71,7 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         let entry: Option<BrokerKeyEntry> = entry.map(Entry::decode).transpose()?;
         // A rebuilt catalog has the same entries with other revisions.
-        if entry == self.copy().get(key) {
+        if entry == self.local_copy().get(key) {
             return Ok(());
         }
         let after = self.check_broker_key(key, entry.as_ref())?;
@@ -79,14 +82,14 @@ impl Catalog {
             for change in self.metadata.lowered_listings(&after, &shortenings) {
                 batch.push(change);
             }
-            batch.sets_log_time |= key == "fileReservedTime";
+            batch.sets_log_retention |= key == "fileReservedTime";
         }
         Ok(())
     }
 
-    pub(super) fn render_broker_keys(&self, own: &mut Edits) {
-        for (key, entry) in self.copy().broker_keys() {
-            own.set(&key, &entry);
+    pub(super) fn export_broker_keys(&self, settings: &mut Edits) {
+        for (key, entry) in self.local_copy().broker_keys() {
+            settings.set(&key, &entry);
         }
     }
 }

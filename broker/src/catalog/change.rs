@@ -1,4 +1,6 @@
-//! Changes the catalog: catches up, computes the edits from the current entries, proposes them, and applies the result.
+//! Changes the catalog (the cluster-wide settings on the name servers) with optimistic concurrency. A master reads the
+//! latest entries, computes edits from them, proposes the edits to the leading name server, and applies the result
+//! locally. After a conflict it starts again.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use crate::base::{PARTLY_DONE, Refusal, may_block};
 use crate::log::PendingChange;
 
 use super::follow::LEADER_TIMEOUT;
-use super::{Catalog, Work};
+use super::{Catalog, SyncState};
 
 /// How long a change waits for the changes before it, and for how long it is repeated after conflicts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,12 +23,13 @@ const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Not generic, so that the code of a change is compiled once.
 type Editor<'a> = &'a mut (dyn FnMut(&Content, &mut Edits) -> Result<(), Refusal> + Send);
 
-/// Who asks for a change.
-pub(crate) trait Sender: Sync {
+/// The client that requests a change.
+pub(crate) trait Requester: Sync {
     fn rights(&self) -> &Rights;
 
-    /// Catching up may have withdrawn the rights by which the request was admitted.
-    fn check_again(&self) -> Result<(), Refusal>;
+    /// Repeats the access check, because catching up with the catalog may have revoked the rights under which the
+    /// request was admitted.
+    fn recheck_access(&self) -> Result<(), Refusal>;
 }
 
 impl Catalog {
@@ -36,17 +39,17 @@ impl Catalog {
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<T, Refusal> {
         self.probe().await;
-        if !self.governs() {
+        if !self.is_enabled() {
             return Err(no_catalog());
         }
-        let mut work = timeout(CONTENTION_TIMEOUT, self.take_turn())
+        let mut sync = timeout(CONTENTION_TIMEOUT, self.lock_sync())
             .await
             .map_err(|_| busy())?;
         let mut result = None;
         let mut editor = |content: &Content, edits: &mut Edits| {
             edit(content, edits).map(|value| result = Some(value))
         };
-        self.change_in_turn(&mut work, &mut editor).await?;
+        self.change_locked(&mut sync, &mut editor).await?;
         result.ok_or_else(busy)
     }
 
@@ -63,29 +66,29 @@ impl Catalog {
         Ok((result, durability.until(self.log.end())))
     }
 
-    /// As [`Catalog::change_journalled`], for a sender that must still have its rights.
-    pub(super) async fn change_for(
+    /// Like [`Catalog::change_journalled`], but rechecks the requester's rights before each attempt.
+    pub(super) async fn change_authorized(
         &self,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<(), Refusal> + Send,
     ) -> Result<PendingChange, Refusal> {
         let changed = self.change_journalled(|content, edits| {
-            sender.check_again()?;
+            requester.recheck_access()?;
             edit(content, edits)
         });
         changed.await.map(|((), change)| change)
     }
 
-    pub(super) async fn change_in_turn(
+    pub(super) async fn change_locked(
         &self,
-        work: &mut Work,
+        sync: &mut SyncState,
         edit: Editor<'_>,
     ) -> Result<(), Refusal> {
         let deadline = Instant::now() + CONTENTION_TIMEOUT;
         loop {
-            let update = self.read_now(work).await?;
-            // A journal that refuses must not keep a user from being revoked.
-            let mut applied = self.take_answer(work, Ok(update));
+            let update = self.read_now(sync).await?;
+            // A journal error is only reported later, so that it cannot prevent the revocation of a user.
+            let mut applied = self.handle_read_result(sync, Ok(update));
             let Some(content) = self.latest() else {
                 return applied.and(Err(self
                     .why_not_following()
@@ -98,7 +101,7 @@ impl Catalog {
             drop(content);
             if !proposals.is_empty() {
                 // If the proposal fails, this undoes what `edit` has done to the tables.
-                work.unapplied.extend(keys.iter().cloned());
+                sync.unapplied.extend(keys.iter().cloned());
                 match self.propose(&proposals).await {
                     Err(refusal)
                         if refusal.reason == Reason::Conflict && Instant::now() < deadline =>
@@ -108,12 +111,12 @@ impl Catalog {
                     proposed => proposed?,
                 }
                 let update = self
-                    .read_now(work)
+                    .read_now(sync)
                     .await
                     .map_err(|refusal| self.not_applied(&refusal.remark))?;
-                applied = self.take_answer(work, Ok(update));
+                applied = self.handle_read_result(sync, Ok(update));
             }
-            return self.check_applied(work, &keys, applied);
+            return self.check_applied(sync, &keys, applied);
         }
     }
 
@@ -133,9 +136,9 @@ impl Catalog {
 
     fn check_applied(
         &self,
-        work: &Work,
+        sync: &SyncState,
         keys: &[String],
-        round: Result<(), Refusal>,
+        apply_result: Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         if self.latest().is_none() {
             return Err(self.not_applied(
@@ -146,12 +149,12 @@ impl Catalog {
         }
         for key in keys {
             let why = match Kind::split(key) {
-                // `change_users` checks these, which need no journal.
+                // These kinds take effect without the journal, and `change_users` checks their outcome.
                 Some((Kind::User | Kind::UserDeletions | Kind::Signers, _)) => None,
-                _ if !work.unapplied.contains(key) => None,
+                _ if !sync.unapplied.contains(key) => None,
                 _ => self
                     .why_pending(key)
-                    .or_else(|| Some(round.as_ref().err()?.remark.to_string())),
+                    .or_else(|| Some(apply_result.as_ref().err()?.remark.to_string())),
             };
             if let Some(why) = why {
                 return Err(self.not_applied(&why));

@@ -1,5 +1,9 @@
-//! Versions and attachments of deployed filters in the catalog. An attachment is applied even without its module, so that its group
-//! waits, here and at the slaves, until `modules` has fetched that.
+//! Deploys, deletes, attaches and detaches message filters through the catalog (the cluster-wide settings), and applies
+//! the resulting entries. An *attachment* binds a filter to a consumer group and topic; a *module* is the code of a
+//! filter version.
+//!
+//! An attachment is applied even if its module is missing, so that the group waits, at the master and its slaves, until
+//! the module has been fetched.
 
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
@@ -16,13 +20,13 @@ use crate::state::Change;
 
 use super::apply::Batch;
 use super::modules::versions_in;
-use super::{Catalog, Sender};
+use super::{Catalog, Requester};
 
-/// An id must be exact as a JSON number.
+/// Number of hash bytes in an attachment id: few enough for a JSON number to represent the id exactly.
 const ID_BYTES: usize = 6;
 
 /// Equal attachments have equal ids, so a filter server can load one before it is proposed.
-fn id_of(attachment: &FilterAttachment) -> i64 {
+fn attachment_id(attachment: &FilterAttachment) -> i64 {
     let name = AttachmentEntry::name(&attachment.group, &attachment.topic);
     let hash = Sha256::digest(name + &AttachmentEntry::of(attachment).encode().0);
     hash[..ID_BYTES]
@@ -35,7 +39,7 @@ fn malformed_name() -> Refusal {
 }
 
 impl Catalog {
-    /// Deletes a module that is not the entry's.
+    /// Deletes the local module of a filter version if its entry was removed or has a different hash.
     pub(super) fn apply_filter(
         &self,
         name: &str,
@@ -43,10 +47,13 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let value: FilterEntry = entry.map(Entry::decode).transpose()?.unwrap_or_default();
-        let wanted = value.into_version(name).ok_or_else(malformed_name)?;
-        let own = self.filters.deployed.version(&wanted.name, wanted.version);
-        if own.is_some_and(|(own, _)| own.hash != wanted.hash) {
-            batch.push(Change::FilterDeleted(wanted.name, wanted.version));
+        let desired = value.into_version(name).ok_or_else(malformed_name)?;
+        let local = self
+            .filters
+            .deployed
+            .version(&desired.name, desired.version);
+        if local.is_some_and(|(local, _)| local.hash != desired.hash) {
+            batch.push(Change::FilterDeleted(desired.name, desired.version));
         }
         Ok(())
     }
@@ -58,66 +65,69 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let value: AttachmentEntry = entry.map(Entry::decode).transpose()?.unwrap_or_default();
-        let mut wanted = value.into_attachment(name).ok_or_else(malformed_name)?;
-        let own = self.filters.deployed.attached(&wanted.group, &wanted.topic);
-        match (entry, own) {
+        let mut desired = value.into_attachment(name).ok_or_else(malformed_name)?;
+        let local = self
+            .filters
+            .deployed
+            .attached(&desired.group, &desired.topic);
+        match (entry, local) {
             (None, None) => {}
             (None, Some(_)) => batch.push(Change::FilterDetached {
-                group: wanted.group,
-                topic: wanted.topic,
+                group: desired.group,
+                topic: desired.topic,
             }),
-            (Some(_), Some(own))
-                if AttachmentEntry::of(&own.attachment) == AttachmentEntry::of(&wanted) => {}
+            (Some(_), Some(local))
+                if AttachmentEntry::of(&local.attachment) == AttachmentEntry::of(&desired) => {}
             (Some(_), _) => {
-                wanted.id = id_of(&wanted);
-                wanted.attached_timestamp = self.clock.now_ms();
-                batch.push(Change::FilterAttached(wanted.into()));
+                desired.id = attachment_id(&desired);
+                desired.attached_timestamp = self.clock.now_ms();
+                batch.push(Change::FilterAttached(desired.into()));
             }
         }
         Ok(())
     }
 
-    pub(super) fn render_filters(&self, own: &mut Edits) {
+    pub(super) fn export_filters(&self, settings: &mut Edits) {
         for version in self.filters.deployed.versions() {
-            own.set(
+            settings.set(
                 &FilterEntry::name(&version.name, version.version),
                 &FilterEntry::of(&version),
             );
         }
         for attached in self.filters.deployed.all_attached() {
             let attachment = &attached.attachment;
-            own.set(
+            settings.set(
                 &AttachmentEntry::name(&attachment.group, &attachment.topic),
                 &AttachmentEntry::of(attachment),
             );
         }
     }
 
-    /// The module is durable here before the catalog names it.
+    /// Deploys a filter version. Its module is stored durably at this broker before the catalog refers to it.
     pub(crate) async fn deploy_filter(
         &self,
         version: &FilterVersion,
         module: &Bytes,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
         if self.lacks_module(version) {
             let (filters, module) = (self.filters.clone(), module.clone());
-            // A call of filter servers blocks its thread, which must not be the only one of a runtime.
+            // A call to the filter servers blocks, so it must not run on what may be the runtime's only thread.
             in_thread(move || filters.runner.load_everywhere(None, &module).map(drop)).await??;
         }
-        let plan = |version: &FilterVersion| Ok(self.own_deployment(version));
+        let plan = |version: &FilterVersion| Ok(self.plan_local_deployment(version));
         let stored = may_block(|| self.filters.store_module(version.clone(), module, plan));
         stored?.wait(&self.log).await?;
-        self.change_for(sender, |catalog, edits| {
+        self.change_authorized(requester, |catalog, edits| {
             if let Deployment::New { displaced } = self
                 .filters
                 .plan_deployment(version, &versions_in(catalog))?
             {
                 for old in displaced {
                     edits.remove(Kind::Filter, &FilterEntry::name(&old.name, old.version));
-                    // Another set may attach it meanwhile.
+                    // Guards against another master attaching this version concurrently.
                     edits.needs_same_revision = true;
                 }
                 edits.set(
@@ -134,13 +144,13 @@ impl Catalog {
         &self,
         name: &str,
         version: i32,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         _ = self
-            .change_for(sender, |_, edits| {
+            .change_authorized(requester, |_, edits| {
                 self.filters.check_unused(name, version)?;
                 edits.remove(Kind::Filter, &FilterEntry::name(name, version));
-                // Another set may attach it meanwhile.
+                // Guards against another master attaching this version concurrently.
                 edits.needs_same_revision = true;
                 Ok(())
             })
@@ -152,7 +162,7 @@ impl Catalog {
     pub(crate) async fn attach_filter(
         &self,
         mut attachment: FilterAttachment,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
@@ -165,13 +175,13 @@ impl Catalog {
         self.fetch_modules(versions).await?;
         let (version, module) = self.filters.checked(&attachment)?;
         attachment.hash.clone_from(&version.hash);
-        attachment.id = id_of(&attachment);
+        attachment.id = attachment_id(&attachment);
         let (filters, loaded) = (self.filters.clone(), attachment.clone());
         in_thread(move || filters.preload(&loaded, &module)).await??;
-        self.change_for(sender, |catalog, edits| {
+        self.change_authorized(requester, |catalog, edits| {
             self.filters.checked(&attachment)?;
             if attachment.expression().is_none() {
-                // As a condition, this keeps another set from deleting the version meanwhile.
+                // Including the version's entry makes the proposal conflict with a concurrent deletion of that version.
                 let filter = FilterEntry::name(&version.name, version.version);
                 edits.set(
                     &filter,
@@ -198,9 +208,9 @@ impl Catalog {
         &self,
         group: &str,
         topic: &str,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        self.change_for(sender, |_, edits| {
+        self.change_authorized(requester, |_, edits| {
             edits.remove(Kind::Attachment, &AttachmentEntry::name(group, topic));
             Ok(())
         })

@@ -1,4 +1,6 @@
-//! A master follows the leader of the name servers with a long poll. A slave that starts waits for its master.
+//! The background task that keeps a broker up to date with the catalog (the cluster-wide settings on the name servers).
+//! A master long-polls the leading name server. A slave receives its local copy of the catalog through replication, so
+//! at startup it only waits until it has caught up with its master.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,22 +15,23 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::Phase;
 
-use super::{Catalog, Failure, Verdict, View, Work};
+use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 
 /// How long the leader may hold a poll. Pending entries are tried again after each.
 const POLL_MS: i64 = 1_000;
-/// The pause after a failure doubles from the first value to the second.
-const MIN_PAUSE: Duration = Duration::from_millis(5);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
-/// How long a request waits for name servers that elect a leader. Stock tools give up after 3 s.
+/// The backoff after a failure doubles from this value up to `MAX_BACKOFF`.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// How long a request waits while the name servers elect a leader. RocketMQ's tools time out after 3 s.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Catalog {
-    /// Asks whether the cluster has a catalog. The answers to registrations tell that too, but a start has to know before it serves.
+    /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
+    /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
-        if self.governs() && !self.restore_note().exists() {
+        if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
         let ask = |server: &String| {
@@ -50,20 +53,20 @@ impl Catalog {
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
-            let work = async {
+            let tasks = async {
                 tokio::join!(
                     self.follow(),
-                    self.limit_wait(term),
-                    self.keep_users(),
-                    self.keep_users_without_master(),
-                    self.keep_modules()
+                    self.enforce_wait_limit(term),
+                    self.run_user_sync(),
+                    self.poll_users_without_master(),
+                    self.run_module_fetcher()
                 )
             };
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
                 _ = self.log.catch_up.until(|state| state.term != term) => {}
-                _ = work => {}
+                _ = tasks => {}
             }
         }
     }
@@ -79,7 +82,7 @@ impl Catalog {
             .await;
     }
 
-    /// `None`: for ever.
+    /// How long to wait for the catalog before serving with the local copy. `None`: forever.
     pub(super) fn wait_limit(&self) -> Option<Duration> {
         self.config
             .get()
@@ -89,8 +92,8 @@ impl Catalog {
             .map(Duration::from_millis)
     }
 
-    /// Never returns.
-    async fn limit_wait(&self, term: u64) {
+    /// Starts serving with the local copy once the wait limit has passed. Never returns.
+    async fn enforce_wait_limit(&self, term: u64) {
         if let Some(limit) = self.wait_limit().filter(|_| !self.log.catch_up.serves()) {
             sleep(limit).await;
             self.stop_waiting(term);
@@ -104,7 +107,7 @@ impl Catalog {
         }
     }
 
-    /// Returns the phase before.
+    /// Lets a waiting broker serve with its possibly stale local copy. Returns the previous phase.
     fn serve_with_copy(&self, term: u64) -> Phase {
         self.keys.refresh();
         self.log.catch_up.advance(term, |phase| match phase {
@@ -115,28 +118,28 @@ impl Catalog {
 
     /// Returns when there is nothing more to do in this term.
     async fn follow(self: &Arc<Self>) {
-        let mut pause = MIN_PAUSE;
+        let mut backoff = MIN_BACKOFF;
         loop {
             let outcome = if self.config.get().is_slave() {
                 self.follow_master().await
             } else {
                 self.follow_leader().await
             };
-            self.note_failure(outcome.as_ref().err());
+            self.record_failure(outcome.as_ref().err());
             if outcome.is_err() {
-                sleep(pause).await;
-                pause = (pause * 2).min(MAX_PAUSE);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             } else if self.log.catch_up.is_current()
-                && (!self.governs() || self.config.get().is_slave())
+                && (!self.is_enabled() || self.config.get().is_slave())
             {
                 return;
             } else {
-                pause = MIN_PAUSE;
+                backoff = MIN_BACKOFF;
             }
         }
     }
 
-    fn note_failure(&self, refusal: Option<&Refusal>) {
+    fn record_failure(&self, refusal: Option<&Refusal>) {
         let mut view = self.view.lock();
         let since = view
             .failure
@@ -148,60 +151,70 @@ impl Catalog {
         });
     }
 
-    /// The right to apply and change the catalog. Of an earlier term, only what it has found out about the store counts.
-    pub(super) async fn take_turn(&self) -> MutexGuard<'_, Work> {
-        let mut work = self.turn.lock().await;
+    /// Takes the lock for applying and changing the catalog. State from an earlier catch-up term is reset, except for
+    /// what is known about the store (`is_joining`, `wiped`).
+    pub(super) async fn lock_sync(&self) -> MutexGuard<'_, SyncState> {
+        let mut sync = self.sync.lock().await;
         let term = self.log.catch_up.state().term;
-        if work.term != term {
-            *work = Work {
+        if sync.term != term {
+            *sync = SyncState {
                 term,
-                answers: work.answers + 1,
-                is_joining: work.is_joining,
-                wiped: work.wiped,
-                ..Work::default()
+                update_count: sync.update_count + 1,
+                is_joining: sync.is_joining,
+                wiped: sync.wiped,
+                ..SyncState::default()
             };
             *self.view.lock() = View::default();
         }
-        work
+        sync
     }
 
     async fn follow_leader(self: &Arc<Self>) -> Result<(), Refusal> {
-        let mut work = self.take_turn().await;
-        // A master may first have to get its log, and so its copy, back from a slave.
+        let mut sync = self.lock_sync().await;
+        // Fails while this master is still recovering its log, which contains the local copy, from a slave.
         drop(self.log.journal.writer()?);
         self.leave_if_restored().await?;
-        if !self.governs() {
-            self.conclude(&work, Verdict::of(Standing::NoCatalog));
+        if !self.is_enabled() {
+            self.publish_verdict(&sync, MembershipVerdict::of(Standing::NoCatalog));
             return Ok(());
         }
-        if let Err(refusal) = self.serve_if_nothing_is_missing(work.term).await {
-            return self.take_answer(&mut work, Err(refusal));
+        if let Err(refusal) = self.serve_if_nothing_is_missing(sync.term).await {
+            return self.handle_read_result(&mut sync, Err(refusal));
         }
-        let read = self.next_read(&work, if work.has_content { POLL_MS } else { 0 });
-        let answers = work.answers;
-        drop(work);
+        let read = self.next_read(
+            &sync,
+            if sync.can_read_incrementally {
+                POLL_MS
+            } else {
+                0
+            },
+        );
+        let updates_before = sync.update_count;
+        drop(sync);
         let answer = self.name_servers.read(&read).await;
-        work = self.take_turn().await;
-        if work.answers == answers {
-            self.take_answer(&mut work, answer)?;
+        sync = self.lock_sync().await;
+        if sync.update_count == updates_before {
+            self.handle_read_result(&mut sync, answer)?;
         }
-        self.claim_places(&mut work).await
+        self.propose_missing_entries(&mut sync).await
     }
 
-    /// Reading and checking a large catalog would prolong a failover. So a new master that lacks no change serves meanwhile.
+    /// Lets a new master serve at once if its local copy is up to date. Reading and checking a large catalog first
+    /// would prolong the failover.
     async fn serve_if_nothing_is_missing(&self, term: u64) -> Result<(), map::Refusal> {
-        // Only the whole catalog shows whether it continues the copy, and an operator may want to wait for that.
+        // Only the full catalog shows whether it has diverged from the local copy. With an unlimited wait, the operator
+        // has chosen to wait for that check.
         if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
             return Ok(());
         }
-        let own = self.copy().version();
+        let local_version = self.local_copy().version();
         let mut read = Read::default();
-        // Users travel beside the journal, and have the revision at which they last changed.
+        // Users are replicated outside the journal, and carry the revision at which they last changed.
         read.known = match self.replication.users {
             Some(_) => self.users_version(),
-            None => own.clone(),
+            None => local_version.clone(),
         };
-        if own.is_none() || read.known.is_none() {
+        if local_version.is_none() || read.known.is_none() {
             return Ok(());
         }
         let changes = self.name_servers.read(&read).await?;
@@ -209,78 +222,80 @@ impl Catalog {
         let lacks_users = keys
             .chain(&changes.removed)
             .any(|key| matches!(Kind::split(key), Some((Kind::User, _))));
-        if changes.version == own && !changes.is_whole && !lacks_users {
+        if changes.version == local_version && !changes.is_whole && !lacks_users {
             self.serve_with_copy(term);
         }
         Ok(())
     }
 
     /// Reads and applies every change that the leader has acknowledged.
-    pub(super) async fn catch_up(&self, work: &mut Work) -> Result<(), Refusal> {
-        let answer = self.read_now(work).await?;
-        self.take_answer(work, Ok(answer))
+    pub(super) async fn catch_up(&self, sync: &mut SyncState) -> Result<(), Refusal> {
+        let answer = self.read_now(sync).await?;
+        self.handle_read_result(sync, Ok(answer))
     }
 
-    pub(super) async fn read_now(&self, work: &mut Work) -> Result<Update, Refusal> {
+    pub(super) async fn read_now(&self, sync: &mut SyncState) -> Result<Update, Refusal> {
         self.log.refuse_on_slave()?;
         self.leave_if_restored().await?;
         let name_servers = self.name_servers.clone().retrying_for(LEADER_TIMEOUT);
-        Ok(name_servers.read(&self.next_read(work, 0)).await?)
+        Ok(name_servers.read(&self.next_read(sync, 0)).await?)
     }
 
-    fn next_read(&self, work: &Work, wait_ms: i64) -> Read {
+    fn next_read(&self, sync: &SyncState, wait_ms: i64) -> Read {
         let known = self.content().version.clone();
         let mut read = Read::default();
-        read.known = (work.has_content && known.revision > 0).then_some(known);
+        read.known = (sync.can_read_incrementally && known.revision > 0).then_some(known);
         read.progress = self.progress();
         read.wait_ms = wait_ms;
         read
     }
 
-    pub(super) fn take_answer(
+    pub(super) fn handle_read_result(
         &self,
-        work: &mut Work,
+        sync: &mut SyncState,
         answer: Result<Update, map::Refusal>,
     ) -> Result<(), Refusal> {
         let refusal = match answer {
-            Ok(update) => return may_block(|| self.take_update(work, update)),
+            Ok(update) => return may_block(|| self.handle_update(sync, update)),
             Err(refusal) => refusal,
         };
         if refusal.reason == Reason::Unsupported {
-            may_block(|| self.take_update(work, Update::default()))?;
+            may_block(|| self.handle_update(sync, Update::default()))?;
         }
-        // Name servers may come back with an older catalog, which its changes alone do not show.
-        work.has_content = false;
+        // Read the full catalog next time: the name servers may come back with an older catalog, which an incremental
+        // update would not reveal.
+        sync.can_read_incrementally = false;
         Err(refusal.into())
     }
 
-    /// A slave has caught up when it has what a master has that has caught up itself.
+    /// Waits until this slave has replicated the catalog version that its master has applied. The master must have
+    /// caught up itself.
     async fn follow_master(&self) -> Result<(), Refusal> {
-        let term = self.take_turn().await.term;
+        let term = self.lock_sync().await.term;
         if self.log.catch_up.is_current() {
-            return self.forget_restore();
+            return self.remove_restore_marker();
         }
         let master = self.ask_master().await?;
-        self.forget_restore()?;
+        self.remove_restore_marker()?;
         let is_outside = master.standing == Standing::Outside && !master.serves;
         if is_outside {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);
         }
-        self.view.lock().verdict = is_outside.then(|| Verdict {
-            standing: Standing::Outside,
+        self.view.lock().verdict = is_outside.then(|| MembershipVerdict {
+            membership: Standing::Outside,
             reason: master.trouble.clone(),
         });
         if !master.is_master || !master.is_caught_up {
             return Err(Refusal::error("its master has not caught up"));
         }
-        let lacks = |wanted: &map::Version| {
-            self.copy()
-                .version()
-                .is_none_or(|own| own.id != wanted.id || own.revision < wanted.revision)
+        let lacks = |required: &map::Version| {
+            self.local_copy().version().is_none_or(|local_version| {
+                local_version.id != required.id || local_version.revision < required.revision
+            })
         };
         let copied = async {
             while master.applied.as_ref().is_some_and(lacks) {
-                sleep(MIN_PAUSE).await;
+                sleep(MIN_BACKOFF).await;
             }
         };
         timeout(MASTER_TIMEOUT, copied)
@@ -292,8 +307,8 @@ impl Catalog {
     }
 
     async fn ask_master(&self) -> Result<StandingReport, Refusal> {
-        let places = self.replication.master.places();
-        let address = places
+        let addresses = self.replication.master.places();
+        let address = addresses
             .ok_or_else(|| Refusal::error("its set has no master"))?
             .clients;
         let call = self

@@ -1,4 +1,5 @@
-//! Groups and their consume modes. They concern the cluster, while offsets concern the set that is asked.
+//! Applies and changes the catalog entries of consumer groups. A group's settings and consume modes are cluster-wide,
+//! whereas its offsets are local to the broker set (a master and its slaves) that receives the request.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,8 @@ use crate::log::PendingChange;
 use crate::state::Change;
 
 use super::apply::Batch;
-use super::topics::refuse_unknown;
-use super::{Catalog, Sender};
+use super::topics::refuse_unknown_fields;
+use super::{Catalog, Requester};
 
 impl Catalog {
     pub(super) fn apply_group(
@@ -26,9 +27,9 @@ impl Catalog {
         entry: Option<&Entry>,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
-        let known = self.metadata.groups.entry(name);
+        let existing = self.metadata.groups.entry(name);
         let Some(entry) = entry else {
-            if known.is_some() {
+            if existing.is_some() {
                 tracing::info!(group = name, "consumer group deleted by the catalog");
                 let version = batch.next_groups_version();
                 batch.push(Change::GroupDeleted(version, name.to_owned()));
@@ -40,9 +41,9 @@ impl Catalog {
         let unsupported = Owner::Group
             .remove_unsupported(&mut group.extras.attributes)
             .pop();
-        if known.as_ref() != Some(&group) {
+        if existing.as_ref() != Some(&group) {
             check_group(&group)?;
-            if known.is_none() {
+            if existing.is_none() {
                 self.metadata
                     .check_room_for_groups(batch.added_groups + 1)?;
                 batch.added_groups += 1;
@@ -57,13 +58,16 @@ impl Catalog {
             batch.push(Change::Group(version, group));
         }
         self.apply_modes(name, &entry, batch);
-        unsupported.map_or_else(|| refuse_unknown(&entry.unknown()), |why| Err(why.into()))
+        unsupported.map_or_else(
+            || refuse_unknown_fields(&entry.unknown()),
+            |why| Err(why.into()),
+        )
     }
 
     fn apply_modes(&self, group: &str, entry: &GroupEntry, batch: &mut Batch<'_>) {
-        let mut known = self.log.tables().received.modes_of(group);
+        let mut existing = self.log.tables().received.modes_of(group);
         for (topic, mode) in &entry.modes {
-            if known.remove(topic) != Some(*mode) {
+            if existing.remove(topic) != Some(*mode) {
                 batch.push(Change::Mode {
                     group: group.into(),
                     topic: topic.as_str().into(),
@@ -71,7 +75,7 @@ impl Catalog {
                 });
             }
         }
-        for topic in known.into_keys() {
+        for topic in existing.into_keys() {
             batch.push(Change::ModeRemoved {
                 group: group.into(),
                 topic,
@@ -79,13 +83,13 @@ impl Catalog {
         }
     }
 
-    pub(super) fn render_groups(&self, own: &mut Edits) {
+    pub(super) fn export_groups(&self, settings: &mut Edits) {
         for (name, group) in self.metadata.groups.entries().1 {
             let entry = self.entry_of_group(&group);
             let is_built_in =
                 name::BUILT_IN_GROUPS.contains(&name.as_str()) || name::is_system_group(&name);
             if !is_built_in || entry != GroupEntry::default() {
-                own.set(&name, &entry);
+                settings.set(&name, &entry);
             }
         }
     }
@@ -99,17 +103,18 @@ impl Catalog {
         entry
     }
 
-    /// A group's entry, or else what first use has created here.
+    /// Returns the group's catalog entry, or else an entry for the group as it was auto-created here, or else the
+    /// default.
     fn current_group(&self, content: &Content, name: &str) -> Result<GroupEntry, Refusal> {
-        let known = || Some(self.entry_of_group(&self.metadata.groups.entry(name)?));
-        Ok(content.get(name)?.or_else(known).unwrap_or_default())
+        let existing = || Some(self.entry_of_group(&self.metadata.groups.entry(name)?));
+        Ok(content.get(name)?.or_else(existing).unwrap_or_default())
     }
 
-    /// The attributes of `groups` are changes.
+    /// Creates or updates groups. The attributes in `groups` are changes (`+key`, `-key`), not the complete list.
     pub(crate) async fn set_groups(
         &self,
         groups: Vec<FullGroup>,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         groups.iter().try_for_each(check_group)?;
         let edit = |content: &Content, edits: &mut Edits| {
@@ -127,22 +132,22 @@ impl Catalog {
             }
             Ok(())
         };
-        self.change_for(sender, edit).await
+        self.change_authorized(requester, edit).await
     }
 
     pub(crate) async fn delete_group(
         &self,
         group: &str,
         removes_offsets: bool,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         self.log.refuse_changes()?;
         let edit = |_: &Content, edits: &mut Edits| {
             edits.remove(Kind::Group, group);
-            sender.check_again()
+            requester.recheck_access()
         };
         self.change(edit).await?;
-        let mut work = self.take_turn().await;
+        let mut work = self.lock_sync().await;
         // Another request may have created the group again just now.
         work.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.metadata.delete_group(group, removes_offsets))
@@ -154,7 +159,7 @@ impl Catalog {
         group: &str,
         topic: &str,
         mode: ConsumeMode,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         let edit = |content: &Content, edits: &mut Edits| {
             self.prepare_mode(group, topic)?;
@@ -163,12 +168,13 @@ impl Catalog {
             edits.set(group, &entry);
             Ok(())
         };
-        self.change_for(sender, edit).await
+        self.change_authorized(requester, edit).await
     }
 
-    /// Refuses a consume mode for a topic that does not exist, and creates the group as first use would.
+    /// Prepares for setting a consume mode: checks that the topic exists, and auto-creates the group if needed.
     pub(crate) fn prepare_mode(&self, group: &str, topic: &str) -> Result<(), Refusal> {
-        if !self.metadata.topics.contains(topic) && !self.copy().contains(Kind::Topic, topic) {
+        if !self.metadata.topics.contains(topic) && !self.local_copy().contains(Kind::Topic, topic)
+        {
             return Err(Refusal::no_topic(topic));
         }
         let missing = || {
@@ -193,16 +199,16 @@ fn settings_of(entry: &GroupEntry, name: &str) -> Result<FullGroup, Refusal> {
     })
 }
 
-/// The entries of the groups that have consume modes. The search spares the decoding of all others.
-pub(super) fn with_modes(content: &Content) -> impl Iterator<Item = &Entry> {
+/// The entries of the groups that have consume modes. A substring search avoids decoding every entry.
+pub(super) fn groups_with_modes(content: &Content) -> impl Iterator<Item = &Entry> {
     content
         .of_kind(Kind::Group)
         .filter(|entry| entry.value.0.contains("\"modes\""))
 }
 
-/// For a topic that is deleted.
+/// Removes all groups' consume modes for a deleted topic.
 pub(super) fn remove_modes(content: &Content, topic: &str, edits: &mut Edits) {
-    for entry in with_modes(content) {
+    for entry in groups_with_modes(content) {
         if let Ok(mut group) = entry.decode::<GroupEntry>()
             && group.modes.remove(topic).is_some()
         {

@@ -1,4 +1,6 @@
-//! How a set enters the catalog. An empty one does so by itself. Any other hands its settings to `mqadmin`, which merges them first.
+//! How a broker set (a master and its slaves) joins the catalog, the cluster-wide settings on the name servers. A set
+//! without settings joins automatically. Any other set exports its settings to `mqadmin`, which merges them into the
+//! catalog and then asks the set to join.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,18 +21,18 @@ use crate::state::{Change, CopyEdit};
 
 use super::apply::BATCH_LEN;
 use super::kinds::is_journalled;
-use super::{Catalog, Work};
+use super::{Catalog, SyncState};
 
 impl Catalog {
-    /// For `cluster init` and `cluster join`.
+    /// Exports this set's settings for `mqadmin cluster init` and `cluster join`.
     pub(crate) async fn settings(&self) -> Result<SetSettings, Refusal> {
         self.log.refuse_on_slave()?;
         drop(self.log.journal.writer()?);
         self.probe().await;
-        let mut work = self.take_turn().await;
-        work.is_joining |= !self.governs();
-        if self.governs() {
-            self.catch_up(&mut work).await?;
+        let mut sync = self.lock_sync().await;
+        sync.is_joining |= !self.is_enabled();
+        if self.is_enabled() {
+            self.catch_up(&mut sync).await?;
         } else if let Err(refusal) = self.name_servers.read(&map::Read::default()).await {
             return Err(Refusal::error(format!(
                 "{} could not follow a catalog: {refusal}",
@@ -39,15 +41,16 @@ impl Catalog {
         }
         Ok(may_block(|| {
             let mut settings = SetSettings::default();
-            settings.copy = self.copy().entries().collect();
-            settings.own = self.own_values();
+            settings.copy = self.local_copy().entries().collect();
+            settings.own = self.local_values();
             settings.report = self.report();
             settings.users_version = self.users_version();
             settings
         }))
     }
 
-    /// The inner error says that the settings have to be merged again.
+    /// Joins the catalog into which `mqadmin` has merged this set's settings. The inner error is a conflict: the merge
+    /// must be repeated.
     pub(crate) async fn join(
         &self,
         join: &Join,
@@ -55,10 +58,10 @@ impl Catalog {
         let durability = self.log.begin_change().synced().allow_without_slave();
         self.log.refuse_on_slave()?;
         self.log.refuse_changes()?;
-        // From here on, no request changes the tables behind the catalog's back.
+        // From here on, all changes of settings go through the catalog.
         self.log.catch_up.hear_name_server(true);
-        let mut work = self.take_turn().await;
-        self.catch_up(&mut work).await?;
+        let mut sync = self.lock_sync().await;
+        self.catch_up(&mut sync).await?;
         let content = self.content();
         let conflict = |why: String| {
             Ok(Err(map::Refusal::new(
@@ -73,8 +76,8 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        if self.standing() != Standing::Member
-            && let Some(key) = may_block(|| first_change(&join.own, &self.own_values()))
+        if self.membership() != Standing::Member
+            && let Some(key) = may_block(|| first_change(&join.own, &self.local_values()))
         {
             return conflict(format!(
                 "{key} has changed at {} meanwhile",
@@ -82,46 +85,48 @@ impl Catalog {
             ));
         }
         may_block(|| {
-            self.enter(&content, join.version.revision)?;
-            self.obey(&mut work, &content, true)
+            self.initialize_copy(&content, join.version.revision)?;
+            self.apply_catalog(&mut sync, &content, true)
         })?;
         drop(content);
-        self.claim_places(&mut work).await?;
+        self.propose_missing_entries(&mut sync).await?;
         Ok(Ok(durability.until(self.log.end())))
     }
 
-    fn own_values(&self) -> BTreeMap<String, Opaque> {
-        let values = self.own_settings().values.into_iter();
+    fn local_values(&self) -> BTreeMap<String, Opaque> {
+        let values = self.local_settings().values.into_iter();
         values
             .filter_map(|(key, value)| Some((key, value?)))
             .collect()
     }
 
-    /// Users do not count, because the configuration of a new set names its first ones.
+    /// Whether the store has no settings to merge. Users are ignored, because even a new set has the initial users from
+    /// its configuration.
     pub(super) fn is_empty_store(&self) -> bool {
         let is_user = |key: &String| matches!(Kind::split(key), Some((Kind::User, _)));
-        self.copy().version().is_none()
-            && self.standing() != Standing::Outside
-            && self.own_settings().values.keys().all(is_user)
+        self.local_copy().version().is_none()
+            && self.membership() != Standing::Outside
+            && self.local_settings().values.keys().all(is_user)
     }
 
-    /// Notices that a store without messages has taken the place of the set's own, or that the earlier store or a backup is back.
-    pub(super) fn notice_other_store(&self, work: &mut Work, content: &Content) {
+    /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back, and
+    /// schedules the update of the set's `wiped` flag.
+    pub(super) fn detect_replaced_store(&self, sync: &mut SyncState, content: &Content) {
         let set = &self.identity.name;
         let Ok(Some(entry)) = content.get::<SetEntry>(set) else {
             return;
         };
-        let is_new_store = self.copy().version().is_none();
+        let is_new_store = self.local_copy().version().is_none();
         if is_new_store && !self.has_had_messages() {
-            if !work.is_joining && entry.state != SetState::Retired && work.wiped.is_none() {
+            if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
                     "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir or restore a backup"
                 );
-                work.wiped = Some(true);
+                sync.wiped = Some(true);
             }
-        } else if entry.wiped && self.copy().set(set).is_none_or(|own| !own.wiped) {
-            // This store has not seen the entry change, so another one has changed it.
-            work.wiped.get_or_insert(false);
+        } else if entry.wiped && self.local_copy().set(set).is_none_or(|local| !local.wiped) {
+            // The local copy lacks the flag, so it was set while the set ran on a different store.
+            sync.wiped.get_or_insert(false);
         }
     }
 
@@ -132,10 +137,15 @@ impl Catalog {
             .any(|topic| self.metadata.check_name(topic).is_ok())
     }
 
-    /// Makes the copy one of this catalog, without any effect on the tables yet. The marks up to a revision count as applied.
-    pub(super) fn enter(&self, content: &Content, skips_marks_to: i64) -> Result<(), Refusal> {
+    /// Fills the local copy from `content`, without changing the tables yet. Topic tombstones (`Kind::Mark`) up to
+    /// revision `skip_tombstones_to` are treated as already applied.
+    pub(super) fn initialize_copy(
+        &self,
+        content: &Content,
+        skip_tombstones_to: i64,
+    ) -> Result<(), Refusal> {
         let is_stored = |entry: &&Entry| match Kind::split(&entry.key) {
-            Some((Kind::Mark, _)) => entry.revision <= skips_marks_to,
+            Some((Kind::Mark, _)) => entry.revision <= skip_tombstones_to,
             Some((Kind::BrokerKey, key)) => entry
                 .decode()
                 .is_ok_and(|entry| self.check_broker_key(key, Some(&entry)).is_ok()),
@@ -144,7 +154,7 @@ impl Catalog {
         };
         let entries = content.entries.values().filter(is_stored);
         let entries: Vec<&Entry> = entries
-            .filter(|entry| !self.copy().has(&entry.key, Some(entry)))
+            .filter(|entry| !self.local_copy().has(&entry.key, Some(entry)))
             .collect();
         for entries in entries.chunks(BATCH_LEN) {
             let edits = entries
@@ -167,35 +177,40 @@ impl Catalog {
         self.metadata.register_topics_anew()
     }
 
-    /// Adds what the catalog lacks about a member: its own entry, and the placements of topics that first use has created here.
-    pub(super) async fn claim_places(&self, work: &mut Work) -> Result<(), Refusal> {
+    /// Proposes what the catalog lacks about this set: the set's entry, and the placements (queue counts and
+    /// permissions) of topics that were auto-created here.
+    pub(super) async fn propose_missing_entries(
+        &self,
+        sync: &mut SyncState,
+    ) -> Result<(), Refusal> {
         let set = &self.identity.name;
         if self.latest().is_none()
-            || self.copy().contains(Kind::Set, set)
-                && work.unplaced.is_empty()
-                && work.wiped.is_none()
+            || self.local_copy().contains(Kind::Set, set)
+                && sync.unplaced.is_empty()
+                && sync.wiped.is_none()
         {
             return Ok(());
         }
-        let topics = std::mem::take(&mut work.unplaced);
-        let wiped = work.wiped;
+        let topics = std::mem::take(&mut sync.unplaced);
+        let wiped = sync.wiped;
         let mut edit = |content: &Content, edits: &mut Edits| {
             let mut entry = content.get::<SetEntry>(set)?.unwrap_or_default();
             entry.wiped = wiped.unwrap_or(entry.wiped);
             edits.set(set, &entry);
             topics
                 .iter()
-                .try_for_each(|topic| self.claim_placement(topic, content, edits))
+                .try_for_each(|topic| self.add_unlisted_placement(topic, content, edits))
         };
-        let claimed = self.change_in_turn(work, &mut edit).await;
+        let claimed = self.change_locked(sync, &mut edit).await;
         match claimed {
-            Ok(()) => work.wiped = None,
-            Err(_) => work.unplaced.extend(topics),
+            Ok(()) => sync.wiped = None,
+            Err(_) => sync.unplaced.extend(topics),
         }
         claimed
     }
 
-    pub(super) fn restore_note(&self) -> PathBuf {
+    /// The path of the marker file that a restore from backup leaves in the store.
+    pub(super) fn restore_marker(&self) -> PathBuf {
         self.config
             .get()
             .store
@@ -203,26 +218,27 @@ impl Catalog {
             .join(LEAVE_CATALOG)
     }
 
-    /// A restored store drops its copy, and so is like any other store with settings of its own.
+    /// Clears the local copy of the catalog after a restore, so that the set has to join like any other set with
+    /// existing settings.
     pub(super) async fn leave_if_restored(&self) -> Result<(), Refusal> {
-        if !self.restore_note().exists() {
+        if !self.restore_marker().exists() {
             return Ok(());
         }
         let durability = self.log.begin_change().synced().allow_without_slave();
         may_block(|| {
             let mut writer = self.log.journal.writer()?;
             writer.write(
-                self.copy()
+                self.local_copy()
                     .version()
                     .map(|_| Change::Catalog(CopyEdit::Clear)),
             )
         })?;
         durability.wait(&self.log, self.log.end()).await?;
-        self.forget_restore()
+        self.remove_restore_marker()
     }
 
-    pub(super) fn forget_restore(&self) -> Result<(), Refusal> {
-        let path = self.restore_note();
+    pub(super) fn remove_restore_marker(&self) -> Result<(), Refusal> {
+        let path = self.restore_marker();
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(StoreError::io(path, "remove", error).into())
@@ -232,7 +248,7 @@ impl Catalog {
     }
 }
 
-/// The key of a setting that an operator has changed.
+/// The key of a setting that differs between `before` and `now`, ignoring newly auto-created topics and groups.
 fn first_change(
     before: &BTreeMap<String, Opaque>,
     now: &BTreeMap<String, Opaque>,
@@ -242,12 +258,12 @@ fn first_change(
         .find(|(key, value)| now.get(*key) != Some(value));
     let added = || {
         now.iter()
-            .find(|(key, value)| !before.contains_key(*key) && !is_from_first_use(key, value))
+            .find(|(key, value)| !before.contains_key(*key) && !looks_auto_created(key, value))
     };
     changed.or_else(added).map(|(key, _)| key.clone())
 }
 
-fn is_from_first_use(key: &str, value: &Opaque) -> bool {
+fn looks_auto_created(key: &str, value: &Opaque) -> bool {
     match Kind::split(key) {
         Some((Kind::Topic, _)) => {
             TopicEntry::decode(value).is_ok_and(|topic| topic.attributes.is_empty())

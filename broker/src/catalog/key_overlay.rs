@@ -1,7 +1,8 @@
-//! Lays the cluster's broker keys over this member's own. They come from the set's copy of the catalog, so slaves, replaced members
-//! and restored stores have them without a name server.
+//! Overlays the cluster-wide configuration keys on this broker's local configuration. The keys come from the local copy
+//! of the catalog, so slaves, replaced brokers and restored stores have them without a name server.
 //!
-//! Of `cluster alter` and `broker alter`, the later one counts: a member records which change of the cluster's key it has overridden.
+//! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins. To that end the broker
+//! records in a file which cluster-wide change it has overridden.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,10 +23,10 @@ use crate::config::{BrokerConfig, IgnoredKeys};
 use crate::state::CatalogCopy;
 
 const OVERRIDES_FILE: &str = "config/overrides.properties";
-const OVERRIDES_HEAD: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has overridden here.\n";
+const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has overridden here.\n";
 
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
-/// The [`BrokerKeyEntry::at_ms`] of the entries that do not count at this member, by key.
+/// The [`BrokerKeyEntry::at_ms`] of each cluster-wide entry that is overridden at this broker, by key.
 type Overrides = BTreeMap<String, i64>;
 
 pub(crate) struct KeyOverlay {
@@ -40,7 +41,8 @@ pub(crate) struct KeyOverlay {
 }
 
 impl KeyOverlay {
-    /// Applies the keys that the store has. To be called before anything can expire.
+    /// Applies the keys in the local copy. Call this before messages can expire, because the keys include retention
+    /// settings.
     pub(crate) fn open(
         config: Arc<Config<BrokerConfig>>,
         store: Arc<Store>,
@@ -69,7 +71,9 @@ impl KeyOverlay {
 
     fn apply_copy(&self, overrides: &Overrides) {
         let entries = self.copy.broker_keys();
-        let update = self.config.set_overlay(&self.in_force(&entries, overrides));
+        let update = self
+            .config
+            .set_overlay(&self.effective_keys(&entries, overrides));
         for key in update.changed.iter().map(|change| change.key) {
             let origin = self.config.origin(key);
             if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
@@ -88,7 +92,7 @@ impl KeyOverlay {
         *self.applied.lock() = entries;
     }
 
-    fn in_force<'e>(
+    fn effective_keys<'e>(
         &self,
         entries: &'e ClusterKeys,
         overrides: &Overrides,
@@ -102,16 +106,16 @@ impl KeyOverlay {
             .collect()
     }
 
-    /// The configuration after the copy has got this entry, or has lost it.
+    /// Returns the configuration that would result from setting `key` to `entry`, or from removing it (`None`).
     pub(super) fn preview(&self, key: &str, entry: Option<&BrokerKeyEntry>) -> BrokerConfig {
         let mut entries = self.copy.broker_keys();
         entries.remove(key);
         entries.extend(entry.map(|entry| (key.to_owned(), entry.clone())));
         self.config
-            .with_overlay(&self.in_force(&entries, &self.overrides.lock()))
+            .with_overlay(&self.effective_keys(&entries, &self.overrides.lock()))
     }
 
-    /// Changes keys of this member alone. Waits for the disk.
+    /// Changes keys at this broker only. Blocks on disk I/O.
     pub(crate) fn alter_locally(&self, requested: &PropertiesFile) -> Result<Update, Refusal> {
         self.refresh();
         let mut overrides = self.overrides.lock();
@@ -144,7 +148,7 @@ impl KeyOverlay {
         if overrides.is_empty() {
             return Ok(());
         }
-        let mut text = OVERRIDES_HEAD.to_owned();
+        let mut text = OVERRIDES_HEADER.to_owned();
         for (key, at_ms) in overrides {
             append_pair(&mut text, key, &at_ms.to_string());
         }
@@ -152,7 +156,7 @@ impl KeyOverlay {
             .map_err(|error| error.to_string())
     }
 
-    /// Passes changed keys on to the parts that keep copies.
+    /// Logs changed keys and notifies the components that cache configuration values.
     fn publish(&self, update: &Update) {
         for change in &update.changed {
             tracing::info!(
@@ -172,7 +176,7 @@ impl KeyOverlay {
         self.settings_changed.notify_waiters();
     }
 
-    /// For `mqadmin broker describe`.
+    /// Reports where each key's value comes from, for `mqadmin broker describe`.
     pub(crate) fn origins(&self) -> KeyOrigins {
         let config = self.config.to_arc();
         let mut defaults = BTreeMap::new();
@@ -208,7 +212,8 @@ fn overrides_file(config: &Config<BrokerConfig>) -> PathBuf {
     config.get().store.store_path_root_dir.join(OVERRIDES_FILE)
 }
 
-/// An override ends when its value no longer comes from the file in which `broker alter` has stored it.
+/// Reads the recorded overrides. An override is dropped if the key's value no longer comes from the file in which
+/// `broker alter` stored it.
 fn read_overrides(config: &Config<BrokerConfig>) -> Overrides {
     let file = read_saved(&overrides_file(config), PropertiesFile::parse).unwrap_or_else(|error| {
         tracing::error!(%error, "the cluster's keys override those of `mqadmin broker alter`");

@@ -1,4 +1,5 @@
-//! Leads from each kind of entry to the code that applies it, and that renders the tables as such entries.
+//! Dispatches each kind of catalog entry (a cluster-wide setting) to the code that applies it to the broker's tables,
+//! and exports the tables as entries.
 
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::SetEntry;
@@ -11,7 +12,8 @@ use crate::state::Change;
 use super::Catalog;
 use super::apply::Batch;
 
-/// The kinds that the journal has, in the order in which they are applied: a topic is served only with its filters and groups.
+/// The kinds that are stored in the journal, in the order in which they are applied. Topics come last, so that none is
+/// served before its filters and groups exist.
 pub(super) const JOURNALLED: [Kind; 11] = [
     Kind::Set,
     Kind::BrokerKey,
@@ -30,7 +32,8 @@ pub(super) fn is_journalled(kind: Kind) -> bool {
     JOURNALLED.contains(&kind)
 }
 
-/// Whether the copy gets an entry only with its effects, and so lacks one that is pending.
+/// Whether an entry of this kind is stored in the local copy of the catalog only after it has been applied
+/// successfully. A `Mark` is the tombstone of a deleted topic.
 pub(super) fn is_stored_when_applied(kind: Kind) -> bool {
     matches!(kind, Kind::Mark | Kind::BrokerKey)
 }
@@ -48,7 +51,7 @@ impl Catalog {
         match kind {
             Kind::Set => self.apply_set(name, entry, batch),
             Kind::BrokerKey => self.apply_broker_key(name, entry, batch),
-            Kind::Mark => self.apply_mark(name, entry, batch),
+            Kind::Mark => self.apply_tombstone(name, entry, batch),
             Kind::Topic => self.apply_topic(name, entry, batch),
             Kind::Group => self.apply_group(name, entry, batch),
             Kind::AccountQuota => self.apply_quota(name, entry, batch),
@@ -58,19 +61,20 @@ impl Catalog {
         }
     }
 
-    /// The settings in force, as entries.
-    pub(super) fn own_settings(&self) -> Edits {
-        let mut own = Edits::default();
-        self.render_topics(&mut own);
-        self.render_groups(&mut own);
-        self.render_users(&mut own);
-        self.render_quotas(&mut own);
-        self.render_filters(&mut own);
-        self.render_broker_keys(&mut own);
-        own
+    /// This broker's current settings, as catalog entries.
+    pub(super) fn local_settings(&self) -> Edits {
+        let mut settings = Edits::default();
+        self.export_topics(&mut settings);
+        self.export_groups(&mut settings);
+        self.export_users(&mut settings);
+        self.export_quotas(&mut settings);
+        self.export_filters(&mut settings);
+        self.export_broker_keys(&mut settings);
+        settings
     }
 
-    /// The state of a set decides which permissions it registers.
+    /// Forces a new registration if this broker set's entry has changed, because the set's state (such as draining)
+    /// determines the topic permissions that it registers.
     fn apply_set(
         &self,
         name: &str,
@@ -78,7 +82,7 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         if name == self.identity.name
-            && entry.map(Entry::decode::<SetEntry>).transpose()? != self.copy().set(name)
+            && entry.map(Entry::decode::<SetEntry>).transpose()? != self.local_copy().set(name)
         {
             let version = batch.next_topics_version();
             batch.push(Change::TopicsVersion(version));

@@ -1,4 +1,5 @@
-//! This set's part in the catalog of its cluster: the settings that all sets share, and that the name servers keep.
+//! The broker's side of the catalog: the settings that all broker sets (each a master and its slaves) of a cluster
+//! share, and that the name servers store.
 //!
 //! A master reads the catalog into memory, and makes its tables agree with it. The journal carries the result, and a copy of the
 //! entries, to the slaves. Applying an entry twice changes nothing, so a new master simply applies all of them.
@@ -6,14 +7,14 @@
 //! | module | what |
 //! |---|---|
 //! | `follow` | the task that polls the catalog, and the wait after a start or a failover |
-//! | `standing` | whether this set may obey what it has read |
+//! | `membership` | whether this set may apply the catalog that it has read |
 //! | `apply` | writes entries and their effects to the journal |
 //! | `change` | proposes changes |
-//! | `join` | a set hands in its settings, and becomes a member |
-//! | `report` | what operators are told |
-//! | `kinds` | leads from each kind of entry to its module |
-//! | `topics`, `topic_changes`, `marks`, `groups`, `users`, `quotas`, `filters`, `broker_keys` | the effects of these kinds, and their requests |
-//! | `key_overlay` | each member takes the cluster's broker keys from the copy |
+//! | `join` | a set exports its settings, and becomes a member |
+//! | `report` | status and warnings for operators |
+//! | `kinds` | dispatches each kind of entry to its module |
+//! | `topics`, `topic_changes`, `tombstones`, `groups`, `users`, `quotas`, `filters`, `broker_keys` | apply and change entries of these kinds |
+//! | `key_overlay` | overlays cluster-wide keys on the local configuration |
 //! | `modules` | fetches the modules of filters from other sets |
 
 mod apply;
@@ -25,11 +26,11 @@ mod groups;
 mod join;
 mod key_overlay;
 mod kinds;
-mod marks;
+mod membership;
 mod modules;
 mod quotas;
 mod report;
-mod standing;
+mod tombstones;
 mod topic_changes;
 mod topics;
 mod users;
@@ -59,7 +60,7 @@ use crate::metadata::Metadata;
 use crate::quota::Quotas;
 use crate::state::CatalogCopy;
 
-pub(crate) use change::Sender;
+pub(crate) use change::Requester;
 pub(crate) use key_overlay::KeyOverlay;
 
 /// Follows and changes the catalog.
@@ -81,54 +82,57 @@ pub(crate) struct Catalog {
     pub(crate) stopping: CancellationToken,
     pub(crate) name_servers: CatalogClient,
     /// Held while the catalog is applied or changed, but not during a long poll.
-    pub(crate) turn: tokio::sync::Mutex<Work>,
+    pub(crate) sync: tokio::sync::Mutex<SyncState>,
     pub(crate) view: Mutex<View>,
+    /// Signalled after each round of applying entries.
     pub(crate) rounds: watch::Sender<()>,
 }
 
-/// What a master has yet to do about the catalog.
+/// A master's progress in synchronizing with the catalog.
 #[derive(Default)]
-pub(crate) struct Work {
+pub(crate) struct SyncState {
     /// The term of [`crate::log::CatchUp`] that this belongs to.
     term: u64,
-    /// Counts the answers, so that a long poll notices when another read has overtaken it.
-    answers: u64,
+    /// Number of updates handled, so that a long poll can detect that another read has overtaken it.
+    update_count: u64,
     /// Whether the next read may ask for changes only.
-    has_content: bool,
+    can_read_incrementally: bool,
     /// The keys whose entries are to be applied.
     unapplied: BTreeSet<String>,
-    /// The topics that this set has, although their entries do not place them here.
+    /// Topics that exist at this set although their catalog entries do not list the set.
     unplaced: BTreeSet<String>,
-    /// `mqadmin` has asked for the settings of this store, so an entry of the set may be one that it has just made.
+    /// `mqadmin` has requested this store's settings, so the set's catalog entry may be brand new rather than left by
+    /// an earlier store.
     is_joining: bool,
-    /// A new value for `wiped` in the entry of the set, until the catalog has it.
+    /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
     wiped: Option<bool>,
 }
 
 /// What this broker has last learnt of the catalog.
 #[derive(Default)]
 pub(crate) struct View {
-    /// The leader's catalog, whether or not this set obeys it.
+    /// The leading name server's catalog, whether or not this set applies it.
     content: Arc<Content>,
-    /// `None`: neither the leader nor its master has told this broker yet.
-    verdict: Option<Verdict>,
+    /// `None` until the leading name server or this broker's master has answered.
+    verdict: Option<MembershipVerdict>,
     /// Why entries are not fully applied, by key.
     pending: BTreeMap<String, String>,
     failure: Option<Failure>,
-    /// Why what this master has to tell about its users is not in the catalog.
+    /// Why this master's local changes to users could not be proposed.
     unproposed_users: Option<String>,
     /// Why this master lacks the module of a filter.
     missing_module: Option<String>,
 }
 
+/// Whether this set is a member of the catalog, and if not, why.
 #[derive(Clone, PartialEq)]
-struct Verdict {
-    standing: Standing,
-    /// Why the set is no member, and what helps.
+struct MembershipVerdict {
+    membership: Standing,
+    /// Why the set is not a member, and how to fix that.
     reason: Option<String>,
 }
 
-/// The catalog cannot be read or applied.
+/// An ongoing failure to read or apply the catalog.
 #[derive(Clone)]
 struct Failure {
     since: Instant,
@@ -137,19 +141,20 @@ struct Failure {
 
 impl Catalog {
     /// Whether changes of settings have to go through the catalog.
-    pub(crate) fn governs(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.log.catch_up.has_catalog()
     }
 
-    /// The catalog, if this is the master of a set that follows it. Whoever keeps it makes the next change copy it.
+    /// The latest catalog, if this broker is the master of a member set. Drop the `Arc` soon: while it is held, an
+    /// update has to clone the whole catalog.
     pub(crate) fn latest(&self) -> Option<Arc<Content>> {
         let is_master = !self.config.get().is_slave();
         let view = self.view.lock();
-        (is_master && view.verdict == Some(Verdict::of(Standing::Member)))
+        (is_master && view.verdict == Some(MembershipVerdict::of(Standing::Member)))
             .then(|| view.content.clone())
     }
 
-    /// Tells of the end of each round of applying.
+    /// Returns a receiver that is notified after each round of applying entries.
     pub(crate) fn watch_rounds(&self) -> watch::Receiver<()> {
         self.rounds.subscribe()
     }
@@ -158,7 +163,8 @@ impl Catalog {
         self.view.lock().content.clone()
     }
 
-    fn copy(&self) -> &CatalogCopy {
+    /// This set's copy of the catalog, which is stored in the journal.
+    fn local_copy(&self) -> &CatalogCopy {
         &self.log.tables().catalog
     }
 }

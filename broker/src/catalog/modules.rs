@@ -1,4 +1,5 @@
-//! A master fetches the modules of the catalog's filters from any broker that has them, and checks them by their hash.
+//! Fetches the modules (the code) of deployed filters. The cluster's catalog holds only their hashes, so a master
+//! downloads each missing module from any broker that has it, and verifies the hash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,15 +41,15 @@ pub(super) fn versions_in(catalog: &Content) -> Vec<FilterVersion> {
 
 impl Catalog {
     pub(super) fn lacks_module(&self, version: &FilterVersion) -> bool {
-        let own = self
+        let local = self
             .filters
             .deployed
             .version(&version.name, version.version);
-        own.is_none_or(|(own, _)| own.hash != version.hash)
+        local.is_none_or(|(local, _)| local.hash != version.hash)
     }
 
-    /// Only the catalog displaces versions.
-    pub(super) fn own_deployment(&self, version: &FilterVersion) -> Deployment {
+    /// Plans the local storing of a module. No older version is displaced here: only a change of the catalog does that.
+    pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> Deployment {
         if !self.lacks_module(version) {
             return Deployment::Needless;
         }
@@ -66,12 +67,12 @@ impl Catalog {
         versions
     }
 
-    pub(super) async fn keep_modules(&self) {
+    pub(super) async fn run_module_fetcher(&self) {
         let mut rounds = self.watch_rounds();
         loop {
-            let trouble = self.fetch_modules(self.missing_modules()).await.err();
-            let has_failed = trouble.is_some();
-            self.view.lock().missing_module = trouble.map(|refusal| refusal.remark.into_owned());
+            let error = self.fetch_modules(self.missing_modules()).await.err();
+            let has_failed = error.is_some();
+            self.view.lock().missing_module = error.map(|refusal| refusal.remark.into_owned());
             tokio::select! {
                 biased;
                 _ = rounds.changed() => {}
@@ -80,7 +81,8 @@ impl Catalog {
         }
     }
 
-    /// Stores as many of them as it can, first those that a group waits for. Returns the first failure.
+    /// Fetches and stores as many of the modules as possible, starting with those attached to a group. Returns the
+    /// first failure.
     pub(super) async fn fetch_modules(
         &self,
         mut versions: Vec<FilterVersion>,
@@ -120,8 +122,8 @@ impl Catalog {
         };
         version.deployed_timestamp = self.clock.now_ms();
         // The version may have been deleted during the download.
-        let plan = |version: &FilterVersion| match self.copy().get::<FilterEntry>(name) {
-            Some(entry) if entry.hash == version.hash => Ok(self.own_deployment(version)),
+        let plan = |version: &FilterVersion| match self.local_copy().get::<FilterEntry>(name) {
+            Some(entry) if entry.hash == version.hash => Ok(self.plan_local_deployment(version)),
             _ => Ok(Deployment::Needless),
         };
         may_block(|| self.filters.store_module(version, &module, plan)).map(drop)

@@ -1,4 +1,5 @@
-//! The quotas of accounts in the catalog. Those of topics and groups are among their attributes.
+//! Applies and changes account quotas in the catalog (the cluster-wide settings). Topic and group quotas are not
+//! handled here: they are attributes of the topic or group.
 
 use minimq_protocol::body::Attributes;
 use minimq_protocol::internal::attributes::Owner;
@@ -12,7 +13,7 @@ use crate::log::PendingChange;
 use crate::state::Change;
 
 use super::apply::Batch;
-use super::{Catalog, Sender};
+use super::{Catalog, Requester};
 
 impl Catalog {
     pub(super) fn apply_quota(
@@ -32,10 +33,10 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn render_quotas(&self, own: &mut Edits) {
+    pub(super) fn export_quotas(&self, settings: &mut Edits) {
         let table = &self.log.tables().account_quotas;
         for account in table.accounts() {
-            own.set(
+            settings.set(
                 &account,
                 &QuotaEntry {
                     attributes: table.of(&account),
@@ -45,15 +46,16 @@ impl Catalog {
         }
     }
 
-    /// The keys of `changes` have signs. `check` is called when this broker has caught up, and so knows all users.
+    /// Changes an account's quota. In `changes`, `+key` sets an attribute and `-key` removes it. `check` is called once
+    /// this broker has caught up with the catalog, and so knows all users.
     pub(crate) async fn change_quota(
         &self,
         account: &str,
         changes: &Attributes,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
         check: impl Fn() -> Result<(), Refusal> + Sync,
     ) -> Result<PendingChange, Refusal> {
-        self.change_for(sender, |catalog, edits| {
+        self.change_authorized(requester, |catalog, edits| {
             check()?;
             let mut quota: QuotaEntry = catalog.get(account)?.unwrap_or_default();
             let changes = Owner::Account.without_done_removals(Some(changes), &quota.attributes);

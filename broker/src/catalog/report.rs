@@ -1,4 +1,5 @@
-//! What operators, clients and the name servers are told about this set's standing.
+//! Reports to operators, clients and name servers whether this broker follows the catalog (the cluster-wide settings),
+//! and which entries are *pending*: read, but not fully applied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,52 +16,52 @@ use crate::log::Phase;
 use super::Catalog;
 
 /// A shorter failure is not reported, because every election among the name servers causes one.
-const QUIET_FAILURE: Duration = Duration::from_secs(3);
-/// How many pending entries a poll names.
-const MAX_NAMED: usize = 8;
-/// A resize pauses for about 35 s. A much longer pause is stuck, or its command has ended.
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(3);
+/// Maximum number of pending entries reported to the name servers in a poll.
+const MAX_REPORTED_PENDING: usize = 8;
+/// A topic resize pauses sends for about 35 s. After this time the resize is considered stuck or abandoned.
 const LONG_PAUSE: Duration = Duration::from_secs(120);
 const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
-    pub(crate) fn standing(&self) -> Standing {
-        let judged = self
+    pub(crate) fn membership(&self) -> Standing {
+        let decided = self
             .view
             .lock()
             .verdict
             .as_ref()
-            .map(|verdict| verdict.standing);
-        judged.unwrap_or_else(|| match self.copy().version() {
-            _ if !self.governs() => Standing::NoCatalog,
+            .map(|verdict| verdict.membership);
+        decided.unwrap_or_else(|| match self.local_copy().version() {
+            _ if !self.is_enabled() => Standing::NoCatalog,
             Some(_) if self.log.catch_up.is_current() => Standing::Member,
             _ => Standing::CatchingUp,
         })
     }
 
     pub(crate) fn report(&self) -> StandingReport {
-        // Before the version, so that a slave waits for all that its master has caught up with.
+        // Read this flag before the version, so that the version, for which a slave waits, covers the whole catch-up.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = StandingReport::default();
-        report.applied = self.copy().version();
-        // Tools take the version to mean that its keys are in force.
+        report.applied = self.local_copy().version();
+        // Tools assume that the broker keys of the reported version are in effect.
         self.keys.refresh();
         report.knows_broker_keys = true;
         report.checks_access = self.access.is_some();
         report.is_caught_up = is_caught_up;
         report.is_master = !self.config.get().is_slave();
         report.lacks_filter_server = !self.filters.has_server();
-        report.longest_hours = self.longest_hours();
+        report.longest_hours = self.max_retention_hours();
         report.pending = pending;
         report.serves = self.log.catch_up.serves();
-        report.sets = self.copy().sets();
-        report.standing = self.standing();
+        report.sets = self.local_copy().sets();
+        report.standing = self.membership();
         report.trouble = self.why_not_following();
         report
     }
 
     pub(super) fn progress(&self) -> Option<Progress> {
-        let applied = self.copy().version()?;
+        let applied = self.local_copy().version()?;
         let view = self.view.lock();
         let reason = view
             .verdict
@@ -69,7 +70,7 @@ impl Catalog {
         let pending = view
             .pending
             .iter()
-            .take(MAX_NAMED)
+            .take(MAX_REPORTED_PENDING)
             .map(|(key, why)| format!("{key}: {why}"));
         Some(Progress::new(
             self.identity.name.clone(),
@@ -89,7 +90,7 @@ impl Catalog {
     /// Why changes of the catalog do not reach this broker.
     pub(crate) fn why_not_following(&self) -> Option<String> {
         let phase = self.log.catch_up.state().phase;
-        if phase == Phase::Current && !self.governs() {
+        if phase == Phase::Current && !self.is_enabled() {
             return None;
         }
         let view = self.view.lock();
@@ -108,7 +109,7 @@ impl Catalog {
                 let failure = view
                     .failure
                     .as_ref()
-                    .filter(|failure| failure.since.elapsed() >= QUIET_FAILURE);
+                    .filter(|failure| failure.since.elapsed() >= FAILURE_GRACE_PERIOD);
                 return reason.or_else(|| {
                     Some(format!(
                         "this broker cannot follow the cluster's catalog: {}",
@@ -127,7 +128,7 @@ impl Catalog {
             .filter(|_| !self.log.catch_up.serves())
     }
 
-    /// Its kind makes clients ask for the route, and try again.
+    /// The refusal for clients while this broker is not serving. Its kind makes them refresh the route and retry.
     pub(crate) fn refusal(&self) -> Refusal {
         let kind = match self.log.catch_up.state().phase {
             Phase::AdminsOnly => RefusalKind::StaleRoute,
@@ -141,8 +142,9 @@ impl Catalog {
         self.why_not_following().or_else(|| self.pending_warning())
     }
 
-    pub(crate) fn pauses(&self) -> Option<Problem> {
-        pause_problem(&self.copy().paused_topics())
+    /// A health problem that lists the topics whose sends are paused, if any.
+    pub(crate) fn paused_topics_problem(&self) -> Option<Problem> {
+        pause_problem(&self.local_copy().paused_topics())
     }
 
     fn pending_warning(&self) -> Option<String> {

@@ -1,4 +1,6 @@
-//! Requests that change topics. Attributes concern the cluster. Queue counts, permissions and a deletion concern the sets that are asked.
+//! Creates, updates and deletes topics through the catalog (the cluster-wide settings). A topic's attributes are
+//! cluster-wide. Its *placement* (queue counts and permissions) is per broker set, so changing or deleting one affects
+//! only the sets that the request addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,78 +19,83 @@ use crate::metadata::{Shortening, change_attributes, changes_time};
 use crate::state::own_hours;
 
 use super::groups::remove_modes;
-use super::topics::take_flags;
-use super::{Catalog, Sender};
+use super::topics::copy_topic_flags;
+use super::{Catalog, Requester};
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Catalog {
-    /// `sets`: those that get the placements, if not this one. Also returns a remark about a set that takes no new topics.
+    /// Creates or updates topics at the broker sets `sets`, or at this set if `None`. The returned string is a remark
+    /// about a set that was skipped because it accepts no new topics.
     pub(crate) async fn set_topics(
         &self,
         topics: Vec<FullTopic>,
         sets: Option<Vec<String>>,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<(Option<String>, PendingChange), Refusal> {
         self.metadata.check_topics(&topics)?;
-        let routed = self.routed_elsewhere(&topics, sender.rights()).await;
-        let own = std::slice::from_ref(&self.identity.name);
-        let is_asked = sets.as_deref().unwrap_or(own).contains(&self.identity.name);
+        let routed = self.routed_elsewhere(&topics, requester.rights()).await;
+        let local = std::slice::from_ref(&self.identity.name);
+        let targets_this_set = sets
+            .as_deref()
+            .unwrap_or(local)
+            .contains(&self.identity.name);
         let edit = |content: &Content, edits: &mut Edits| {
-            sender.check_again()?;
-            if is_asked {
+            requester.recheck_access()?;
+            if targets_this_set {
                 self.check_placements(&topics)?;
             }
             let mut remark = None;
             for topic in &topics {
                 let listed = content.get::<TopicEntry>(&topic.topic_name)?;
-                let is_listed = listed.is_some();
+                let is_in_catalog = listed.is_some();
                 let name = &topic.topic_name;
-                let known = listed
+                let existing = listed
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| routed.contains(name).then(TopicEntry::default));
-                let mut entry = self.with_attributes(known, topic, sender.rights())?;
+                let mut entry = self.with_attributes(existing, topic, requester.rights())?;
                 let is_needed = if is_topic_of_group(&topic.topic_name) {
                     !entry.attributes.is_empty()
                 } else {
                     remark = self
-                        .place(&mut entry, topic, sets.as_deref(), content)?
+                        .set_placements(&mut entry, topic, sets.as_deref(), content)?
                         .or(remark);
                     !entry.sets.is_empty()
                 };
-                if is_listed || is_needed {
+                if is_in_catalog || is_needed {
                     edits.set(&topic.topic_name, &entry);
                 }
             }
             Ok(remark)
         };
         let (remark, change) = self.change_journalled(edit).await?;
-        let of_groups = topics
+        let group_topics = topics
             .into_iter()
-            .filter(|topic| is_asked && is_topic_of_group(&topic.topic_name));
-        let of_groups: Vec<FullTopic> = of_groups
-            .map(|topic| self.with_listed_attributes(topic))
+            .filter(|topic| targets_this_set && is_topic_of_group(&topic.topic_name));
+        let group_topics: Vec<FullTopic> = group_topics
+            .map(|topic| self.with_catalog_attributes(topic))
             .collect();
-        if of_groups.is_empty() {
+        if group_topics.is_empty() {
             return Ok((remark, change));
         }
         Ok((
             remark,
-            may_block(|| self.metadata.set_topics(of_groups, sender.rights()))
+            may_block(|| self.metadata.set_topics(group_topics, requester.rights()))
                 .map_err(Refusal::after_a_part)?,
         ))
     }
 
-    /// First use may have created a topic at another set, where a short time would delete messages. Only the routes show that. They are
-    /// asked if the sender could not delete the topic anyway.
+    /// Returns the topics that have a route but no catalog entry. Such a topic may have been auto-created at another
+    /// set, where a shorter retention would delete messages. Routes are queried only if the request changes the
+    /// retention and the requester has no right to delete the topic.
     async fn routed_elsewhere(&self, topics: &[FullTopic], rights: &Rights) -> BTreeSet<String> {
         let servers = name_servers_of(&self.config.get());
         let mut routed = BTreeSet::new();
         for topic in topics {
             let name = &topic.topic_name;
-            let sets_time = topic.extras.attributes.as_ref().is_some_and(changes_time);
-            if !sets_time
-                || self.copy().contains(Kind::Topic, name)
+            let sets_retention = topic.extras.attributes.as_ref().is_some_and(changes_time);
+            if !sets_retention
+                || self.local_copy().contains(Kind::Topic, name)
                 || rights.allows([Level::Delete.on_topic(name)])
             {
                 continue;
@@ -119,21 +126,21 @@ impl Catalog {
         self.metadata.check_room_for_topics(added.count())
     }
 
-    /// The entry after the changes of attributes in `wanted`.
+    /// Returns the entry with the attribute changes of `requested` applied.
     fn with_attributes(
         &self,
-        known: Option<TopicEntry>,
-        wanted: &FullTopic,
+        existing: Option<TopicEntry>,
+        requested: &FullTopic,
         rights: &Rights,
     ) -> Result<TopicEntry, Refusal> {
-        let name = &wanted.topic_name;
-        let exists = known.is_some();
-        let mut entry = known.unwrap_or_default();
+        let name = &requested.topic_name;
+        let exists = existing.is_some();
+        let mut entry = existing.unwrap_or_default();
         let changes = Owner::Topic
-            .without_done_removals(wanted.extras.attributes.as_ref(), &entry.attributes);
+            .without_done_removals(requested.extras.attributes.as_ref(), &entry.attributes);
         let before = FullTopic {
             extras: extras_of(&entry),
-            base: wanted.base.clone(),
+            base: requested.base.clone(),
         };
         let mut after = before.clone();
         change_attributes(&mut after, &changes)?;
@@ -160,19 +167,20 @@ impl Catalog {
         Ok(entry)
     }
 
-    /// Stock tools ask every set and stop at an error, so a set that takes no new topics only says so in a remark.
-    fn place(
+    /// Sets the topic's placement at each target set. A set that accepts no new topics is skipped with a remark,
+    /// because RocketMQ's tools ask every set and stop at the first error.
+    fn set_placements(
         &self,
         entry: &mut TopicEntry,
-        wanted: &FullTopic,
+        requested: &FullTopic,
         sets: Option<&[String]>,
         content: &Content,
     ) -> Result<Option<String>, Refusal> {
-        let (name, placement) = (&wanted.topic_name, Placement::of(wanted));
-        take_flags(entry, wanted);
+        let (name, placement) = (&requested.topic_name, Placement::of(requested));
+        copy_topic_flags(entry, requested);
         entry.deleted_at.clear();
         if sets.is_none() {
-            self.refuse_copied_zero(entry, wanted, content)?;
+            self.refuse_copied_zero_write_queues(entry, requested, content)?;
         }
         let mut remark = None;
         for set in sets.unwrap_or(std::slice::from_ref(&self.identity.name)) {
@@ -205,25 +213,26 @@ impl Catalog {
         }
     }
 
-    /// Routes show 0 write queues for a set that producers are leaving. RocketMQ's `updateTopicPerm` sends every master the counts of
-    /// the route's first set, so the topic would lose all its write queues. Its request does not differ from that of `updateTopic`.
-    fn refuse_copied_zero(
+    /// Refuses a write queue count of 0 that seems to be copied from a route. Routes show 0 write queues for a set that
+    /// producers are leaving. RocketMQ's `updateTopicPerm` sends every master the counts of the route's first set, so
+    /// the topic would lose all its write queues. That request cannot be told apart from `updateTopic`.
+    fn refuse_copied_zero_write_queues(
         &self,
         entry: &TopicEntry,
-        wanted: &FullTopic,
+        requested: &FullTopic,
         content: &Content,
     ) -> Result<(), Refusal> {
         let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
         let is_source = |(set, placement): (&String, &Placement)| {
             let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
-            is_leaving && placement.read == wanted.read_queue_nums
+            is_leaving && placement.read == requested.read_queue_nums
         };
-        let own = entry.sets.get(&self.identity.name);
-        if wanted.write_queue_nums == 0
-            && own.is_some_and(|own| own.perm != wanted.perm || own.write > 0)
+        let local = entry.sets.get(&self.identity.name);
+        if requested.write_queue_nums == 0
+            && local.is_some_and(|local| local.perm != requested.perm || local.write > 0)
             && entry.sets.iter().any(is_source)
         {
-            let (name, perm) = (&wanted.topic_name, wanted.perm);
+            let (name, perm) = (&requested.topic_name, requested.perm);
             return Err(Refusal::error(format!(
                 "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`, or `--set writeQueueNums=0` if you mean the 0"
             )));
@@ -231,35 +240,37 @@ impl Catalog {
         Ok(())
     }
 
-    /// A request for this set's table that gives a topic the attributes of its entry.
-    fn with_listed_attributes(&self, mut topic: FullTopic) -> FullTopic {
-        let entry: TopicEntry = self.copy().get(&topic.topic_name).unwrap_or_default();
+    /// Adds the attributes of the topic's catalog entry to an update of the local topic table.
+    fn with_catalog_attributes(&self, mut topic: FullTopic) -> FullTopic {
+        let entry: TopicEntry = self.local_copy().get(&topic.topic_name).unwrap_or_default();
         let changes = entry
             .attributes
             .into_iter()
             .map(|(key, value)| (format!("+{key}"), value));
         // A topic without an entry may have attributes that the request removes.
-        let known = self
+        let existing = self
             .metadata
             .topics
             .entry(&topic.topic_name)
-            .and_then(|known| known.extras.attributes);
-        let mut asked = Owner::Topic
-            .without_done_removals(topic.extras.attributes.as_ref(), &known.unwrap_or_default());
+            .and_then(|existing| existing.extras.attributes);
+        let mut asked = Owner::Topic.without_done_removals(
+            topic.extras.attributes.as_ref(),
+            &existing.unwrap_or_default(),
+        );
         asked.extend(changes);
         topic.extras.attributes = Some(asked);
         topic
     }
 
-    /// Deletes a topic at this set. Its entry goes with the last placement.
+    /// Deletes a topic at this set. Its catalog entry is removed if no other set has the topic.
     pub(crate) async fn delete_placement(
         &self,
         name: &str,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         let set = &self.identity.name;
         let edit = |content: &Content, edits: &mut Edits| {
-            sender.check_again()?;
+            requester.recheck_access()?;
             edits.is_urgent = true;
             if let Some(mut entry) = content.get::<TopicEntry>(name)? {
                 entry.left.remove(set);
@@ -274,15 +285,15 @@ impl Catalog {
                     edits.set(name, &entry);
                 }
             }
-            // Before the proposal: a set that still had the topic would add its placement again.
-            self.delete_own_topic(name)
+            // Delete locally before proposing: a set that still had the topic would add its placement again.
+            self.delete_local_topic(name)
         };
         let (deletion, _) = self.change_journalled(edit).await?;
         Ok(deletion)
     }
 
     /// Deletes a topic from this set's tables and store, with or without a catalog.
-    pub(crate) fn delete_own_topic(&self, name: &str) -> Result<PendingChange, Refusal> {
+    pub(crate) fn delete_local_topic(&self, name: &str) -> Result<PendingChange, Refusal> {
         self.metadata
             .delete_topic(name, || self.dismiss_consumers(name))
     }
@@ -292,10 +303,14 @@ impl Catalog {
         self.pulls.release_pulls_of(deleted_topic);
     }
 
-    /// Gives the entries of topics at least these hours. The catalog would otherwise take back what the archive has granted.
-    pub(crate) async fn raise_times(&self, hours: BTreeMap<String, i64>) -> Result<(), Refusal> {
-        let is_listed = |name: &String| self.copy().contains(Kind::Topic, name);
-        if !hours.keys().any(is_listed) {
+    /// Raises the retention in the topics' catalog entries to at least `hours`. Applying the catalog would otherwise
+    /// undo a longer retention taken from the archive.
+    pub(crate) async fn raise_retention(
+        &self,
+        hours: BTreeMap<String, i64>,
+    ) -> Result<(), Refusal> {
+        let is_in_catalog = |name: &String| self.local_copy().contains(Kind::Topic, name);
+        if !hours.keys().any(is_in_catalog) {
             return Ok(());
         }
         let edit = |content: &Content, edits: &mut Edits| {
@@ -314,11 +329,12 @@ impl Catalog {
         self.change(edit).await
     }
 
-    /// The topics that have a longer time here than in their entries, with their hours.
-    pub(crate) fn longer_times(&self) -> BTreeMap<String, i64> {
+    /// The topics whose local retention is longer than that in the catalog, with the local retention in hours.
+    pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
         let longer = |(name, topic): (String, FullTopic)| {
             let hours = own_hours(&topic)?;
-            let listed = RESERVE_TIME.number_in(&extras_of(&self.copy().get(&name)?).attributes);
+            let listed =
+                RESERVE_TIME.number_in(&extras_of(&self.local_copy().get(&name)?).attributes);
             (listed < Some(hours)).then_some((name, hours))
         };
         self.metadata
@@ -337,7 +353,8 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
     extras
 }
 
-/// Before another change of the placements. A resize that only waits to lower the read counts gives way.
+/// Ends a resize before the placements change again. Fails while the resize has paused the topic; one that only waits
+/// to lower the read queue counts is dropped.
 fn end_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

@@ -1,4 +1,6 @@
-//! Makes the table of topics agree with their entries, and the reverse.
+//! Applies the topic entries of the catalog (the cluster-wide settings) to the broker's topic table, and exports the
+//! table as entries. A *placement* is a topic's queue counts and permissions at one broker set (a master and its
+//! slaves).
 
 use std::sync::Arc;
 
@@ -17,7 +19,8 @@ use super::Catalog;
 use super::apply::Batch;
 
 impl Catalog {
-    /// A topic whose entry is removed stays as it is: without its `reserve.time` it would lose messages.
+    /// Applies a topic's entry. If the entry was removed, the topic is left unchanged: without its `reserve.time` it
+    /// would lose messages.
     pub(super) fn apply_topic(
         &self,
         name: &str,
@@ -31,15 +34,15 @@ impl Catalog {
             return Err(Refusal::error(why));
         }
         let entry: TopicEntry = entry.decode()?;
-        let known = self.metadata.topics.entry(name);
+        let existing = self.metadata.topics.entry(name);
         if self.unlisted_placement(name, &entry).is_some() {
             batch.unplaced.insert(name.to_owned());
         }
-        let placement = match (entry.sets.get(&self.identity.name), &known) {
+        let placement = match (entry.sets.get(&self.identity.name), &existing) {
             (Some(placement), _) => *placement,
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
-            (None, Some(known)) => Placement::of(known),
-            // First use may create it at any time.
+            (None, Some(existing)) => Placement::of(existing),
+            // A retry or dead-letter topic may be auto-created at any time, so validate its attributes now.
             (None, None) if is_topic_of_group(name) => {
                 return self
                     .metadata
@@ -47,19 +50,22 @@ impl Catalog {
             }
             (None, None) => return Ok(()),
         };
-        let mut topic = known
+        let mut topic = existing
             .clone()
             .unwrap_or_else(|| TopicConfig::new(name).into());
-        let queues = self.take_placement(Arc::make_mut(&mut topic.base), placement, &entry);
+        let queues = self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
         let attributes = self.metadata.take_attributes(&mut topic, entry.attributes);
-        if known.as_ref() != Some(&topic) {
-            self.write_topic(known.as_ref(), topic, batch)?;
+        if existing.as_ref() != Some(&topic) {
+            self.write_topic(existing.as_ref(), topic, batch)?;
         }
-        queues.and(attributes).and(refuse_unknown(&entry.other))
+        queues
+            .and(attributes)
+            .and(refuse_unknown_fields(&entry.other))
     }
 
-    /// Queues with unread messages stay readable, which is the error.
-    fn take_placement(
+    /// Copies the placement and flags to `topic`. If that would remove queues with unread messages, they stay readable
+    /// and an error is returned.
+    fn apply_placement(
         &self,
         topic: &mut TopicConfig,
         placement: Placement,
@@ -75,7 +81,7 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // The operator has given up what a retired set still has.
+        // By retiring the set, the operator has given up its unread messages.
         let lowered = match self.is_retired() {
             true => Ok(()),
             false => self
@@ -90,14 +96,14 @@ impl Catalog {
         lowered
     }
 
-    /// For how long this set can keep messages. An archive has no limit.
-    pub(super) fn longest_hours(&self) -> Option<i64> {
+    /// The longest retention that this set supports. `None` (unlimited) if it has an archive.
+    pub(super) fn max_retention_hours(&self) -> Option<i64> {
         (!self.metadata.has_archive).then(|| self.config.get().store.file_reserved_time)
     }
 
-    /// Whether the topic's entry asks for an archive, and this set has none.
+    /// Whether the topic's retention in the catalog requires an archive, and this set has none.
     pub(crate) fn lacks_archive_for(&self, topic: &str) -> bool {
-        self.longest_hours().is_some_and(|longest| {
+        self.max_retention_hours().is_some_and(|longest| {
             let entry = self.view.lock().content.get::<TopicEntry>(topic);
             entry
                 .ok()
@@ -108,28 +114,28 @@ impl Catalog {
     }
 
     fn is_retired(&self) -> bool {
-        self.copy()
+        self.local_copy()
             .set(&self.identity.name)
             .is_some_and(|set| set.state == SetState::Retired)
     }
 
     fn write_topic(
         &self,
-        known: Option<&FullTopic>,
+        existing: Option<&FullTopic>,
         topic: FullTopic,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let name = topic.topic_name.as_str();
         self.metadata.check_topics(std::slice::from_ref(&topic))?;
-        if known.is_none() {
+        if existing.is_none() {
             self.metadata
                 .check_room_for_topics(batch.added_topics + 1)?;
             batch.added_topics += 1;
         } else {
             self.warn_if_edited(Kind::Topic, name, batch);
         }
-        // Before the topic, so that it is repeated if a crash comes between.
-        if known.and_then(own_hours) != own_hours(&topic) {
+        // Write the archive change before the topic, so that it is repeated after a crash between the two.
+        if existing.and_then(own_hours) != own_hours(&topic) {
             if let Some(change) = self
                 .metadata
                 .archive_change(&topic)
@@ -142,7 +148,7 @@ impl Catalog {
                 .extend(self.metadata.shortening_by_attribute(&topic));
         }
         let Placement { read, write, perm } = Placement::of(&topic);
-        let done = if known.is_none() {
+        let action = if existing.is_none() {
             "created"
         } else {
             "changed"
@@ -152,13 +158,13 @@ impl Catalog {
             read,
             write,
             perm,
-            "topic {done} by the catalog"
+            "topic {action} by the catalog"
         );
         batch.set_topic(topic);
         Ok(())
     }
 
-    /// This set's placement, if it has a topic whose entry should name it and does not.
+    /// The topic's local placement, if its catalog entry should list this set but does not.
     fn unlisted_placement(&self, name: &str, entry: &TopicEntry) -> Option<Placement> {
         let set = &self.identity.name;
         if entry.sets.contains_key(set)
@@ -171,12 +177,12 @@ impl Catalog {
         let placement = self
             .metadata
             .topics
-            .look(name, |known| Placement::of(known))?;
+            .look(name, |existing| Placement::of(existing))?;
         let is_closed = self.why_pending(&Kind::Mark.key(name)).is_some();
         (placement != Placement::NONE && !self.is_retired() && !is_closed).then_some(placement)
     }
 
-    pub(super) fn claim_placement(
+    pub(super) fn add_unlisted_placement(
         &self,
         name: &str,
         content: &Content,
@@ -191,19 +197,19 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn render_topics(&self, own: &mut Edits) {
+    pub(super) fn export_topics(&self, settings: &mut Edits) {
         let system = system_topics(&self.config.get());
         for (name, topic) in self.metadata.topics.entries().1 {
             let entry = self.entry_of_topic(&topic);
             let is_system = self.metadata.check_name(&name).is_err()
                 || system.iter().any(|system| system.topic_name == name);
             if !is_system && entry != TopicEntry::default() {
-                own.set(&name, &entry);
+                settings.set(&name, &entry);
             }
         }
     }
 
-    /// The entry of a topic that only this set has.
+    /// Builds a catalog entry for a local topic, with this set as its only placement.
     pub(super) fn entry_of_topic(&self, topic: &FullTopic) -> TopicEntry {
         let (name, set) = (&topic.topic_name, &self.identity.name);
         let mut entry = TopicEntry {
@@ -213,9 +219,10 @@ impl Catalog {
         if is_topic_of_group(name) {
             return entry;
         }
-        take_flags(&mut entry, topic);
+        copy_topic_flags(&mut entry, topic);
         let mut placement = Placement::of(topic);
-        // Joining keeps a topic that a mark has closed, and opens it.
+        // A topic that a pending tombstone (`Mark`) has closed is exported as open, so that joining the catalog keeps
+        // and reopens it.
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }
@@ -227,13 +234,13 @@ impl Catalog {
     }
 }
 
-pub(super) fn take_flags(entry: &mut TopicEntry, topic: &TopicConfig) {
+pub(super) fn copy_topic_flags(entry: &mut TopicEntry, topic: &TopicConfig) {
     entry.sys_flag = topic.topic_sys_flag;
     entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
 }
 
-/// An entry with fields of a later release is pending, since this one ignores them.
-pub(super) fn refuse_unknown(fields: &RawFields) -> Result<(), Refusal> {
+/// Fails if an entry has fields from a later release, so that it is reported as not fully applied.
+pub(super) fn refuse_unknown_fields(fields: &RawFields) -> Result<(), Refusal> {
     match fields.names().next() {
         Some(field) => Err(Refusal::error(format!(
             "this release does not know the field {field}: upgrade the broker"

@@ -1,4 +1,6 @@
-//! Users and policies in the catalog. They have passwords, so a master keeps them in `users.json` and not in its journal.
+//! Synchronizes the users and access policies of a broker set (a master and its slaves) with the catalog, the
+//! cluster-wide settings on the name servers. Users have passwords, so a master stores them in `users.json` and not in
+//! its journal. *Signers* are the accounts with which a set's brokers sign their requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,11 +17,13 @@ use crate::ha::SetUsers;
 
 use super::Catalog;
 
-/// How often a master looks for edits of its file, and for slaves with other accounts. A slave without a master asks as often.
+/// How often a master checks for edits of `users.json` and for changed signers, and how often a slave without a master
+/// polls the name servers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Catalog {
-    /// Puts the catalog's users in force. If it has never had any, this set keeps its own until it has proposed them.
+    /// Applies the catalog's users. If the catalog has never had any, this set keeps its local users until it has
+    /// proposed them.
     pub(super) fn apply_users(&self, catalog: &Content) -> Result<(), String> {
         match &self.replication.users {
             Some(users) if CatalogUsers::last_change(catalog).is_some() => users.take_from(catalog),
@@ -39,9 +43,10 @@ impl Catalog {
             .cloned()
     }
 
-    /// Whether a set that has yet to join loses nothing by taking the catalog's users, which keeps deleted administrators out.
-    pub(super) fn may_take_users_outside(&self, catalog: &Version) -> bool {
-        let Some(own) = self
+    /// Whether a set that has not joined yet can adopt the catalog's users without losing local changes. Adopting them
+    /// early locks out deleted administrators.
+    pub(super) fn may_adopt_users_before_join(&self, catalog: &Version) -> bool {
+        let Some(local_users) = self
             .replication
             .users
             .as_ref()
@@ -49,8 +54,10 @@ impl Catalog {
         else {
             return false;
         };
-        match own.catalog_version() {
-            Some(own) => own.id == catalog.id && own.revision <= catalog.revision,
+        match local_users.catalog_version() {
+            Some(local_version) => {
+                local_version.id == catalog.id && local_version.revision <= catalog.revision
+            }
             // A set that serves may be in the middle of `cluster init`.
             None if self.log.catch_up.serves() => false,
             None => self
@@ -58,30 +65,30 @@ impl Catalog {
                 .get()
                 .users
                 .configured()
-                .is_ok_and(|configured| configured.are_unchanged_in(&own)),
+                .is_ok_and(|configured| configured.are_unchanged_in(&local_users)),
         }
     }
 
-    pub(super) fn render_users(&self, own: &mut Edits) {
+    pub(super) fn export_users(&self, settings: &mut Edits) {
         if let Some(users) = &self.replication.users {
-            users.in_force().render(own);
+            users.in_force().render(settings);
         }
     }
 
-    /// Changes the users of the cluster. `edit` also gets the accounts with which its brokers sign. When it is called, this broker
-    /// has caught up, so it can check the sender again.
+    /// Changes the users of the cluster. `edit` also receives the signers of the cluster. It is called after this
+    /// broker has caught up, so it can recheck the requester's rights.
     pub(crate) async fn change_users<T: Send>(
         &self,
         mut edit: impl FnMut(&mut Users, Vec<String>) -> Result<T, Refusal> + Send,
     ) -> Result<T, Refusal> {
-        let own = self
+        let local_users = self
             .replication
             .users
             .as_ref()
             .ok_or_else(UserError::switched_off)?;
         let outcome = self
             .change(|catalog, edits| {
-                edit_users(own, catalog, edits, |users| {
+                edit_users(local_users, catalog, edits, |users| {
                     edit(users, self.signers_in(catalog))
                 })
             })
@@ -109,25 +116,28 @@ impl Catalog {
             .collect()
     }
 
-    /// This set's entry, if the one in the catalog is outdated.
+    /// This set's current signers, if they differ from those in the catalog.
     fn changed_signers(&self, catalog: &Content) -> Option<Signers> {
         let known: Signers = catalog.get(&self.identity.name).ok()?.unwrap_or_default();
         let accounts = BTreeSet::from_iter(self.replication.member_accounts());
         (accounts != known.accounts).then_some(Signers { accounts, ..known })
     }
 
-    /// Proposes what only this master knows: edited passwords, the accounts of its members, and the first users of a catalog.
-    pub(super) async fn keep_users(&self) {
-        let Some(own) = &self.replication.users else {
+    /// Keeps proposing what only this master knows: passwords edited in the file, its set's signers, and the initial
+    /// users of a catalog.
+    pub(super) async fn run_user_sync(&self) {
+        let Some(local_users) = &self.replication.users else {
             return;
         };
         let mut rounds = self.watch_rounds();
         loop {
             let is_due = self.latest().map(|catalog| {
-                may_block(|| !own.are_as_taken() || self.changed_signers(&catalog).is_some())
+                may_block(|| {
+                    !local_users.are_as_taken() || self.changed_signers(&catalog).is_some()
+                })
             });
             let outcome = match is_due {
-                Some(true) => self.propose_own_users(own).await,
+                Some(true) => self.propose_local_users(local_users).await,
                 _ => Ok(()),
             };
             self.view.lock().unproposed_users = outcome.err().map(|refusal| {
@@ -144,9 +154,10 @@ impl Catalog {
         }
     }
 
-    /// A slave serves reads while its master is away, so it then takes the users from the name servers. Returns at a master.
-    pub(super) async fn keep_users_without_master(&self) {
-        let Some(own) = &self.replication.users else {
+    /// Polls the name servers for users while this slave has no master, because it still serves reads. Returns if this
+    /// broker is a master.
+    pub(super) async fn poll_users_without_master(&self) {
+        let Some(local_users) = &self.replication.users else {
             return;
         };
         let mut catalog = Content::default();
@@ -155,32 +166,38 @@ impl Catalog {
                 !self.log.catch_up.is_current() || self.replication.master.why_no_copy().is_some();
             if !is_alone || self.users_version().is_none() {
                 catalog = Content::default();
-            } else if let Err(why) = self.fetch_users(own, &mut catalog).await {
-                // Its health already names the missing master, and a file that cannot be written.
+            } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
+                // Debug level suffices: the health report already shows a missing master or an unwritable file.
                 tracing::debug!("this slave has not got the catalog's users: {why}");
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn fetch_users(&self, own: &SetUsers, catalog: &mut Content) -> Result<(), String> {
+    async fn fetch_users(
+        &self,
+        local_users: &SetUsers,
+        catalog: &mut Content,
+    ) -> Result<(), String> {
         let mut read = Read::default();
         read.known = (catalog.version.revision > 0).then(|| catalog.version.clone());
         let answer = self.name_servers.read(&read).await;
-        // Name servers may come back with an older catalog, which its changes alone do not show.
+        // Start over after an error: the name servers may come back with an older catalog, which an incremental update
+        // would not reveal.
         let answer = answer.inspect_err(|_| *catalog = Content::default());
         catalog.update(answer.map_err(|refusal| refusal.remark)?);
-        let revision = own.in_force().revision_in(&catalog.version.id);
+        let revision = local_users.in_force().revision_in(&catalog.version.id);
         if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
-            may_block(|| own.take_from(catalog))?;
+            may_block(|| local_users.take_from(catalog))?;
         }
         Ok(())
     }
 
-    /// Catching up undoes all other edits of the file. Without a leader they stay, so that an operator can withdraw a right.
-    async fn propose_own_users(&self, own: &SetUsers) -> Result<(), Refusal> {
+    /// Proposes edited passwords and changed signers. Catching up reverts all other edits of `users.json`. While the
+    /// name servers have no leader those edits remain, so that an operator can still revoke a right.
+    async fn propose_local_users(&self, local_users: &SetUsers) -> Result<(), Refusal> {
         self.change(|catalog, edits| {
-            edit_users(own, catalog, edits, |_| Ok(()))?;
+            edit_users(local_users, catalog, edits, |_| Ok(()))?;
             if let Some(signers) = self.changed_signers(catalog) {
                 edits.set(&self.identity.name, &signers);
             }
@@ -192,13 +209,13 @@ impl Catalog {
 
 /// Adds the edits for a change of users, and for what this master has yet to propose.
 fn edit_users<T>(
-    own: &SetUsers,
+    local_users: &SetUsers,
     catalog: &Content,
     edits: &mut Edits,
     edit: impl FnOnce(&mut Users) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
-    let in_force = own.in_force();
+    let in_force = local_users.in_force();
     let is_first = CatalogUsers::last_change(catalog).is_none();
     let mut after = Users::clone(if is_first { &in_force } else { &before });
     after.take_edited_passwords(&in_force, catalog);

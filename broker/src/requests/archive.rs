@@ -89,7 +89,7 @@ pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     // An adoption that fails may have raised some times too.
     broker
         .catalog
-        .raise_times(broker.catalog.longer_times())
+        .raise_retention(broker.catalog.longer_local_retentions())
         .await?;
     Ok(success(request).with_body(adopted?.to_wire()))
 }
@@ -116,7 +116,7 @@ pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled 
     {
         broker
             .catalog
-            .raise_times([(header.topic.to_owned(), hours)].into())
+            .raise_retention([(header.topic.to_owned(), hours)].into())
             .await?;
     }
     let body = broker.archiver.recover(header.topic, header.hours).await?;

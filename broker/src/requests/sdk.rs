@@ -70,7 +70,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     let pauses;
     if let Some(group) = header.consumer_group {
         if !broker.groups.contains(group)
-            && !broker.catalog.governs()
+            && !broker.catalog.is_enabled()
             && let Ok(caller) = request.header::<SdkCaller<'_>>()
         {
             let copy = copy_missing_group(&broker.metadata, &broker.client, group, &caller);

@@ -93,7 +93,7 @@ impl SettingChange {
                     ..
                 }
         );
-        if !broker.catalog.governs() && !names_other_sets {
+        if !broker.catalog.is_enabled() && !names_other_sets {
             return self.write_to_journal(broker, &sender, answer);
         }
         let broker = broker.clone();
@@ -115,7 +115,7 @@ impl SettingChange {
                 broker.catalog.check_placements(&topics)?;
                 after(broker.metadata.set_topics(topics, &sender.rights)?).and_readers_adopted()
             }
-            Self::DeleteTopic { topic, .. } => after(broker.catalog.delete_own_topic(&topic)?)
+            Self::DeleteTopic { topic, .. } => after(broker.catalog.delete_local_topic(&topic)?)
                 .and_noted(Removal::Deletion { topic }),
             Self::Groups(groups) => {
                 let (change, changes_topic) = broker.metadata.set_groups(groups)?;

@@ -4,7 +4,7 @@ use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 
 use crate::base::Refusal;
-use crate::catalog::Sender;
+use crate::catalog::Requester;
 
 /// A request with the rights by which it was admitted.
 pub(crate) struct Admitted {
@@ -21,12 +21,12 @@ impl Admitted {
     }
 }
 
-impl Sender for Admitted {
+impl Requester for Admitted {
     fn rights(&self) -> &Rights {
         &self.rights
     }
 
-    fn check_again(&self) -> Result<(), Refusal> {
+    fn recheck_access(&self) -> Result<(), Refusal> {
         Ok(self.rights.require_named(&self.request)?)
     }
 }

@@ -129,7 +129,7 @@ impl ClientChange<'_> {
         complete: impl FnOnce(&mut Command) + Send + 'static,
     ) -> Result<PendingResponse, Refusal> {
         let mut answer = success(asked);
-        if !self.broker.catalog.governs() {
+        if !self.broker.catalog.is_enabled() {
             let pending = self.make_as_master(&mut answer)?;
             complete(&mut answer);
             return Ok(PendingResponse::after(pending, answer));

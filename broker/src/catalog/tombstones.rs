@@ -1,4 +1,6 @@
-//! Deletes a topic at all sets. Only a mark does that, never the absence of an entry, and each set applies it once.
+//! Cluster-wide deletion of topics. A deletion is recorded as a tombstone (`Mark`) in the catalog (the cluster-wide
+//! settings), which each broker set applies once. The mere absence of a topic's entry never deletes it. A broker that
+//! has stored messages since the deletion closes the topic instead.
 
 use std::sync::Arc;
 
@@ -16,28 +18,29 @@ use crate::state::Change;
 use crate::waiting::WaitQueue;
 
 use super::apply::Batch;
-use super::groups::{remove_modes, with_modes};
-use super::{Catalog, Sender, Work};
+use super::groups::{groups_with_modes, remove_modes};
+use super::{Catalog, Requester, SyncState};
 
-/// Messages that are stored within this time after a mark go too: clocks differ, and a mark takes a moment to arrive.
+/// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// If a wait queue has more messages since a mark, any topic is taken to have one of them.
+/// Maximum number of messages searched per wait queue. If more have arrived since the tombstone, the topic is assumed
+/// to have one of them.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
     pub(crate) async fn delete_everywhere(
         &self,
         topic: &str,
-        sender: &dyn Sender,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         self.metadata.check_name(topic)?;
         let edit = |content: &Content, edits: &mut Edits| {
-            let earlier = content.get::<Mark>(topic)?;
-            // An equal value would not be proposed.
+            let previous = content.get::<Mark>(topic)?;
+            // The timestamp must increase, because an unchanged entry would not be proposed.
             let at_ms = self
                 .clock
                 .now_ms()
-                .max(earlier.as_ref().map_or(0, |mark| mark.at_ms + 1));
+                .max(previous.as_ref().map_or(0, |tombstone| tombstone.at_ms + 1));
             edits.is_urgent = true;
             edits.set(
                 topic,
@@ -48,30 +51,31 @@ impl Catalog {
             );
             edits.remove(Kind::Topic, topic);
             remove_modes(content, topic, edits);
-            if earlier.is_none() {
-                drop_oldest_marks(content, edits);
+            if previous.is_none() {
+                drop_oldest_tombstones(content, edits);
             }
             Ok(())
         };
-        self.change_for(sender, edit).await
+        self.change_authorized(requester, edit).await
     }
 
-    /// A deletion also takes away a topic's consume modes, and the topic may have a new entry. Both are applied again after it.
-    pub(super) fn add_dependents(&self, work: &mut Work, content: &Content) {
+    /// Schedules the entries to reapply after a deletion: the topic's own, in case it was recreated, and those of
+    /// groups with consume modes, which a deletion removes.
+    pub(super) fn add_dependents(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
-        for (kind, name) in work.unapplied.iter().filter_map(|key| Kind::split(key)) {
+        for (kind, name) in sync.unapplied.iter().filter_map(|key| Kind::split(key)) {
             may_delete |=
                 kind == Kind::Mark || kind == Kind::Topic && !self.metadata.topics.contains(name);
             dependents.extend((kind == Kind::Mark).then(|| Kind::Topic.key(name)));
         }
         if may_delete {
-            dependents.extend(with_modes(content).map(|entry| entry.key.clone()));
+            dependents.extend(groups_with_modes(content).map(|entry| entry.key.clone()));
         }
-        work.unapplied.extend(dependents);
+        sync.unapplied.extend(dependents);
     }
 
-    pub(super) fn apply_mark(
+    pub(super) fn apply_tombstone(
         &self,
         topic: &str,
         entry: Option<&Entry>,
@@ -80,13 +84,13 @@ impl Catalog {
         let Some(entry) = entry.filter(|_| self.metadata.check_name(topic).is_ok()) else {
             return Ok(());
         };
-        let mark: Mark = entry.decode()?;
-        if let Some(known) = self.metadata.topics.entry(topic) {
-            // If the topic exists again, a message within the grace may be one of the new topic.
+        let tombstone: Mark = entry.decode()?;
+        if let Some(existing) = self.metadata.topics.entry(topic) {
+            // No grace period for a recreated topic: a message in that period may belong to the new topic.
             let is_recreated = batch.content.entries.contains_key(&Kind::Topic.key(topic));
-            let limit_ms = mark.at_ms + if is_recreated { 0 } else { GRACE_MS };
-            if let Err(refusal) = self.refuse_with_later_messages(topic, limit_ms) {
-                close(known, batch);
+            let cutoff_ms = tombstone.at_ms + if is_recreated { 0 } else { GRACE_MS };
+            if let Err(refusal) = self.check_no_messages_after(topic, cutoff_ms) {
+                close_topic(existing, batch);
                 return Err(refusal);
             }
         } else if self.store.queues().of_topic(topic).is_empty()
@@ -99,7 +103,7 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn after_mark(&self, topic: &str) {
+    pub(super) fn on_topic_deleted(&self, topic: &str) {
         tracing::info!(topic, "topic deleted by the catalog");
         self.dismiss_consumers(topic);
         if self.config.get().broker.auto_delete_unused_stats {
@@ -107,12 +111,12 @@ impl Catalog {
         }
     }
 
-    fn refuse_with_later_messages(&self, topic: &str, limit_ms: i64) -> Result<(), Refusal> {
+    fn check_no_messages_after(&self, topic: &str, cutoff_ms: i64) -> Result<(), Refusal> {
         if self
             .clock
             .now_ms()
             .max(self.store.log().last_store_timestamp())
-            <= limit_ms
+            <= cutoff_ms
         {
             return Ok(());
         }
@@ -127,7 +131,7 @@ impl Catalog {
                 "topic {topic} is closed, and its deletion waits until the disk and the slaves of {set} confirm the last messages"
             )));
         }
-        if self.has_stored_after(topic, limit_ms)? || self.has_waiting_after(topic, limit_ms)? {
+        if self.has_stored_after(topic, cutoff_ms)? || self.has_waiting_after(topic, cutoff_ms)? {
             return Err(Refusal::error(format!(
                 "topic {topic} was deleted, but {set} has stored messages there since, so it is closed instead: `mqadmin cluster join \
                  {set}` keeps all its messages, and another `mqadmin topic delete` deletes it at all sets"
@@ -136,7 +140,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn has_stored_after(&self, topic: &str, limit_ms: i64) -> Result<bool, Refusal> {
+    fn has_stored_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in self.store.queues().of_topic(topic) {
             let last = queue.max_offset() - 1;
             if last >= queue.min_offset()
@@ -144,7 +148,7 @@ impl Catalog {
                     .store
                     .reader()
                     .store_time(topic, queue.queue_id(), QueueOffset(last))?
-                    > Some(limit_ms)
+                    > Some(cutoff_ms)
             {
                 return Ok(true);
             }
@@ -152,11 +156,12 @@ impl Catalog {
         let segments = self.log.tables().archived.segments(topic);
         Ok(segments
             .last()
-            .is_some_and(|segment| segment.last_ms > limit_ms))
+            .is_some_and(|segment| segment.last_ms > cutoff_ms))
     }
 
-    /// Timers, delayed messages and open transactions are not in the topic's queues yet.
-    fn has_waiting_after(&self, topic: &str, limit_ms: i64) -> Result<bool, Refusal> {
+    /// Whether the topic has timer, delayed or uncommitted transactional messages newer than `cutoff_ms`. These are in
+    /// wait queues, not yet in the topic's own queues.
+    fn has_waiting_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in WaitQueue::all(&self.store) {
             let waiting = queue.waiting(self.log.tables());
             for offset in waiting.clone().rev() {
@@ -164,7 +169,7 @@ impl Catalog {
                     .range(offset..offset + 1)?
                     .collect::<Result<Vec<_>, _>>()?;
                 match queue.messages(&timers)?.pop().flatten() {
-                    Some(message) if message.record.store_timestamp() <= limit_ms => break,
+                    Some(message) if message.record.store_timestamp() <= cutoff_ms => break,
                     Some(message) if message.topic == topic => return Ok(true),
                     _ if waiting.end - offset > MAX_SEARCHED => return Ok(true),
                     _ => {}
@@ -175,25 +180,26 @@ impl Catalog {
     }
 }
 
-/// Retries and dead letters stay open, since no placement would open them again.
-fn close(mut topic: FullTopic, batch: &mut Batch<'_>) {
+/// Removes a topic's permissions. Retry and dead-letter topics are exempt, because the catalog holds no permissions
+/// from which to reopen them.
+fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
     if topic.perm != 0 && !is_topic_of_group(&topic.topic_name) {
         Arc::make_mut(&mut topic.base).perm = 0;
         batch.set_topic(topic);
     }
 }
 
-/// Makes room for one more mark.
-fn drop_oldest_marks(content: &Content, edits: &mut Edits) {
-    let mut marks: Vec<&Entry> = content.of_kind(Kind::Mark).collect();
-    let excess = (marks.len() + 1).saturating_sub(MAX_MARKS);
-    marks.sort_by_key(|mark| mark.revision);
-    for mark in &marks[..excess] {
-        edits.remove(Kind::Mark, mark.name());
+/// Makes room for one more tombstone, and records the revision of the newest one dropped.
+fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
+    let mut tombstones: Vec<&Entry> = content.of_kind(Kind::Mark).collect();
+    let excess = (tombstones.len() + 1).saturating_sub(MAX_MARKS);
+    tombstones.sort_by_key(|tombstone| tombstone.revision);
+    for tombstone in &tombstones[..excess] {
+        edits.remove(Kind::Mark, tombstone.name());
         edits.set(
             "",
             &DroppedMarks {
-                revision: mark.revision,
+                revision: tombstone.revision,
                 ..DroppedMarks::default()
             },
         );

@@ -1,0 +1,219 @@
+//! Decides whether this broker set (a master and its slaves) applies the catalog, the cluster-wide settings read from
+//! the leading name server. The set applies only a catalog that continues the history of its local copy. Any other
+//! could delete what an operator wants to keep, or bring back what was deleted.
+
+use std::sync::Arc;
+
+use minimq_protocol::internal::catalog::content::Content;
+use minimq_protocol::internal::catalog::entries::DroppedMarks;
+use minimq_protocol::internal::catalog::map::{Update, Version};
+use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::setting::Kind;
+
+use crate::base::Refusal;
+use crate::log::Phase;
+
+use super::kinds::is_journalled;
+use super::{Catalog, MembershipVerdict, SyncState};
+
+impl MembershipVerdict {
+    pub(super) fn of(membership: Standing) -> Self {
+        Self {
+            membership,
+            reason: None,
+        }
+    }
+
+    fn lost(what: &str) -> Self {
+        let reason = format!(
+            "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the copies of the sets"
+        );
+        Self {
+            membership: Standing::Lost,
+            reason: Some(reason),
+        }
+    }
+
+    fn outside(set: &str, why: &str) -> Self {
+        let reason = format!(
+            "{set} does not follow the cluster's catalog, because it {why}: run `mqadmin cluster join {set}`"
+        );
+        Self {
+            membership: Standing::Outside,
+            reason: Some(reason),
+        }
+    }
+}
+
+impl Catalog {
+    /// Merges an update from the leader into the in-memory catalog, and applies it if this set is a member. Blocks on
+    /// disk I/O.
+    pub(super) fn handle_update(
+        &self,
+        sync: &mut SyncState,
+        update: Update,
+    ) -> Result<(), Refusal> {
+        // Fails until the journal is writable: before that, the tables may not reflect the end of the log.
+        drop(self.log.journal.writer()?);
+        let was_member = self.view.lock().verdict == Some(MembershipVerdict::of(Standing::Member));
+        let is_incremental = was_member && !update.is_whole;
+        sync.update_count += 1;
+        sync.can_read_incrementally = true;
+        sync.unapplied.extend(
+            update
+                .entries
+                .iter()
+                .map(|entry| &entry.key)
+                .chain(&update.removed)
+                .cloned(),
+        );
+        Arc::make_mut(&mut self.view.lock().content).update(update);
+        let content = self.content();
+
+        if !is_incremental {
+            self.detect_replaced_store(sync, &content);
+        }
+        if content.version.revision > 0 && self.is_empty_store() {
+            self.initialize_copy(&content, content.version.revision)?;
+        }
+        let verdict = self.evaluate_membership(&content, is_incremental);
+        if verdict.membership == Standing::Member {
+            return self.apply_catalog(sync, &content, !is_incremental);
+        }
+        if verdict.membership == Standing::Outside
+            && self.may_adopt_users_before_join(&content.version)
+        {
+            self.apply_user_entries(&content);
+        }
+        sync.unapplied.clear();
+        self.publish_verdict(sync, verdict);
+        Ok(())
+    }
+
+    /// Applies the changed entries, or all entries if `applies_all` is set.
+    pub(super) fn apply_catalog(
+        &self,
+        sync: &mut SyncState,
+        content: &Content,
+        applies_all: bool,
+    ) -> Result<(), Refusal> {
+        if applies_all {
+            sync.unapplied.extend(
+                content
+                    .entries
+                    .keys()
+                    .cloned()
+                    .chain(self.local_copy().keys()),
+            );
+            // Forget pending (not yet applied) entries that no longer exist. A pending tombstone is not in the local
+            // copy, so a catalog rebuilt from the copies lacks it.
+            let is_gone = |key: &String| {
+                !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
+            };
+            self.view.lock().pending.retain(|key, _| !is_gone(key));
+        }
+        self.apply_user_entries(content);
+        let applied = self.apply(sync, content);
+        match applied {
+            Ok(()) => self.publish_verdict(sync, MembershipVerdict::of(Standing::Member)),
+            // The broker has not caught up, but as a member it can still revoke a user.
+            Err(_) => self.view.lock().verdict = Some(MembershipVerdict::of(Standing::Member)),
+        }
+        self.rounds.send_replace(());
+        applied
+    }
+
+    /// Compares the leader's catalog with the local copy. `is_incremental` skips the divergence check, which `content`
+    /// had passed before its latest changes.
+    fn evaluate_membership(&self, content: &Content, is_incremental: bool) -> MembershipVerdict {
+        let (set, leader_version) = (&self.identity.name, &content.version);
+        let Some(local_version) = self.local_copy().version() else {
+            return match leader_version.revision {
+                0 => MembershipVerdict::of(Standing::NoCatalog),
+                _ => MembershipVerdict::outside(set, "is restored or has settings of its own"),
+            };
+        };
+        let is_ahead = |version: &Version| {
+            version.id == leader_version.id && version.revision > leader_version.revision
+        };
+        let dropped = content.get::<DroppedMarks>("").ok().flatten();
+        if leader_version.revision == 0 {
+            MembershipVerdict::lost("lost the cluster's catalog")
+        } else if leader_version.id != local_version.id {
+            MembershipVerdict::outside(set, "has a copy of another catalog")
+        } else if is_ahead(&local_version) || self.users_version().as_ref().is_some_and(is_ahead) {
+            MembershipVerdict::lost("an older catalog than this set")
+        } else if !is_incremental && self.has_diverged(content, &local_version) {
+            MembershipVerdict::lost("a catalog without some changes that this set has applied")
+        } else if dropped.is_some_and(|dropped| dropped.revision > local_version.revision) {
+            MembershipVerdict::outside(
+                set,
+                "has missed deletions of topics that the catalog no longer lists",
+            )
+        } else {
+            MembershipVerdict::of(Standing::Member)
+        }
+    }
+
+    /// Detects a catalog that was rolled back and then changed until its revision caught up with the local copy's. Its
+    /// older entries then differ from the copy.
+    fn has_diverged(&self, content: &Content, local_version: &Version) -> bool {
+        let mut old_entries = content
+            .entries
+            .values()
+            .filter(|entry| entry.revision <= local_version.revision);
+        old_entries.any(|entry| match Kind::split(&entry.key) {
+            // The copy stores a topic tombstone (`Mark`) only once it is applied, so a missing one proves nothing.
+            Some((Kind::Mark, _)) | None => false,
+            // Broker keys are also stored only once applied, and a master of release 0.1.5 stores none. The copy may
+            // thus be behind, but never ahead.
+            Some((Kind::BrokerKey, _)) => self
+                .local_copy()
+                .entry(&entry.key)
+                .is_some_and(|stored| stored.revision >= entry.revision && stored != *entry),
+            Some((kind, _)) => {
+                is_journalled(kind) && !self.local_copy().has(&entry.key, Some(entry))
+            }
+        })
+    }
+
+    /// Records and logs a verdict, and updates the phase that determines which clients this broker serves.
+    pub(super) fn publish_verdict(&self, sync: &SyncState, verdict: MembershipVerdict) {
+        let catch_up = &self.log.catch_up;
+        let previous = self.view.lock().verdict.replace(verdict.clone());
+        if let Some(reason) = verdict
+            .reason
+            .as_ref()
+            .filter(|_| previous.as_ref() != Some(&verdict))
+        {
+            tracing::warn!("{reason}");
+        }
+        // Logged as a warning because it retracts the warning to run `cluster join`: `minimq node` joins automatically.
+        if verdict.membership == Standing::Member
+            && previous
+                .as_ref()
+                .is_some_and(|previous| previous.membership == Standing::Outside)
+        {
+            tracing::warn!(
+                "{} follows the cluster's catalog now: no join is needed",
+                self.identity.name
+            );
+        }
+        match verdict.membership {
+            Standing::NoCatalog => catch_up.withdraw_announcement(),
+            Standing::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
+            _ => {}
+        }
+        let before = catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
+            (Standing::NoCatalog | Standing::Member, _) => Phase::Current,
+            (Standing::Outside, Phase::Waiting) => Phase::AdminsOnly,
+            (Standing::Outside, Phase::Stale) if previous.is_none() => Phase::AdminsOnly,
+            _ => phase,
+        });
+        if (before == Phase::AdminsOnly) != (catch_up.state().phase == Phase::AdminsOnly)
+            && let Err(refusal) = self.metadata.register_topics_anew()
+        {
+            tracing::warn!(error = %refusal.remark, "the routes of this set may be outdated");
+        }
+    }
+}
