@@ -1,11 +1,12 @@
-//! What each broker set has reported in its last poll. It is only in the leader's memory.
+//! Tracks how far each broker set (a master and its slaves) has applied its cluster's catalog of settings, as reported
+//! in its last poll. This state is only in the leading name server's memory.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::internal::catalog::map::{Follower, Progress, Reason, Refusal, Version};
 use tokio::time::Instant;
 
-/// In one cluster. Beyond it, the set that has been silent longest is forgotten.
+/// Maximum number of sets tracked per cluster. Beyond it, the set that has been silent longest is evicted.
 pub(super) const MAX_SETS: usize = 1024;
 const MAX_PENDING_LINES: usize = 8;
 const MAX_LINE_CHARS: usize = 500;
@@ -18,7 +19,7 @@ pub(super) struct Followers {
 #[derive(Debug)]
 struct Report {
     progress: Progress,
-    at: Instant,
+    received_at: Instant,
 }
 
 impl Followers {
@@ -32,11 +33,11 @@ impl Followers {
             progress.set.clone(),
             Report {
                 progress,
-                at: Instant::now(),
+                received_at: Instant::now(),
             },
         );
         if sets.len() > MAX_SETS
-            && let Some(oldest) = sets.values().min_by_key(|report| report.at)
+            && let Some(oldest) = sets.values().min_by_key(|report| report.received_at)
         {
             let name = oldest.progress.set.clone();
             sets.remove(&name);
@@ -54,7 +55,7 @@ impl Followers {
         let follower = |report: &Report| {
             Follower::new(
                 report.progress.clone(),
-                i64::try_from(report.at.elapsed().as_millis()).unwrap_or(i64::MAX),
+                i64::try_from(report.received_at.elapsed().as_millis()).unwrap_or(i64::MAX),
             )
         };
         self.reports(cluster)
@@ -62,8 +63,9 @@ impl Followers {
             .collect()
     }
 
-    /// `None` if the set has not reported to this leader.
-    pub(super) fn knows_order(&self, cluster: &str, set: &str) -> Option<bool> {
+    /// Whether the set's release supports order configurations in topic entries. `None` if the set has not reported to
+    /// this leader.
+    pub(super) fn supports_order(&self, cluster: &str, set: &str) -> Option<bool> {
         Some(self.by_cluster.get(cluster)?.get(set)?.progress.knows_order)
     }
 
@@ -74,7 +76,8 @@ impl Followers {
             .is_some_and(|applied| applied.id == version.id && applied.revision >= version.revision)
     }
 
-    /// Name servers that were restored from an old copy must not give a second meaning to revisions that a set has.
+    /// Fails if a set has applied a later revision than `version`. Name servers restored from an old backup must not
+    /// reuse such revision numbers for different changes.
     pub(super) fn check_none_is_ahead(
         &self,
         cluster: &str,

@@ -1,6 +1,8 @@
-//! Keeps producers from the sets that are draining or retired, where the set's own registration cannot.
+//! Looks up which broker sets the catalog (a cluster's shared settings) lists as draining or retired, so that the name
+//! server can keep producers away from them even when a set's registration does not.
 //!
-//! Only answers depend on these values, so the replicated state stays the same whatever a release can read.
+//! The decoded values affect only answers, never the replicated state, so releases that decode them differently cannot
+//! diverge.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
@@ -15,7 +17,8 @@ impl Catalogs {
             .is_some_and(|catalog| catalog.state_of(set) != SetState::Active)
     }
 
-    /// A proxy keeps the queues of a set without a master, until it learns from this field that the set is out of use.
+    /// Lists the inactive sets in a header field of `answer`. A proxy keeps the queues of a set without a master until
+    /// this field shows that the set is out of use.
     pub(crate) fn announce_inactive_sets(&self, answer: Command) -> Command {
         let mut names = Vec::new();
         for cluster in self.clusters() {

@@ -1,4 +1,5 @@
-//! The catalogs of a name server that always leads, and keeps them in memory.
+//! An in-memory stand-in for the name servers that store catalogs (the shared settings of clusters), for simulations
+//! and tests. It is always the leader.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -36,7 +37,7 @@ impl LocalCatalogs {
         Self::with(self.catalogs.borrow().clone())
     }
 
-    /// Answers the requests of a `CatalogClient`, and all others with code 3.
+    /// Answers the requests of a `CatalogClient`, and all others with `REQUEST_CODE_NOT_SUPPORTED`.
     pub async fn answer(&self, request: &Command) -> Command {
         match request.code {
             request::CONTROLLER_GET_METADATA_INFO => {
@@ -51,7 +52,8 @@ impl LocalCatalogs {
         }
     }
 
-    /// Names the clusters with a catalog in an answer to 103 or 106.
+    /// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request
+    /// (106).
     pub fn announce(&self, answer: Command) -> Command {
         announce(
             answer,

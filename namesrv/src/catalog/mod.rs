@@ -1,8 +1,13 @@
-//! The catalogs of clusters. To a name server, each is a map of opaque values.
+//! Stores and serves catalogs. A catalog holds the settings that all brokers of a cluster share; to a name server it is
+//! a versioned map of mostly opaque values.
 //!
-//! * `state`: the maps, and the commands that change them · `rules`: which requests become commands
-//! * `server`: answers requests at the leader · `updates`: what readers get · `followers`: what broker sets have applied
-//! * `local`: the same server without Raft, for simulations · `inactive_sets`, `order`, `users`: the only values that a name server reads
+//! * `state`: the maps, and the commands that change them
+//! * `rules`: validates requests and turns them into commands
+//! * `server`: answers requests at the leader
+//! * `updates`: encodes the answers to reads
+//! * `followers`: the version that each broker set has applied
+//! * `local`: the same server without Raft, for simulations
+//! * `inactive_sets`, `order`, `users`: the only values that a name server decodes
 //!
 //! `consensus` replicates the commands.
 

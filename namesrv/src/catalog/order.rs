@@ -1,4 +1,6 @@
-//! The order configuration in a topic's entry. If several clusters have the topic, one of their entries holds it for all.
+//! Reads and changes order configurations in the catalogs (the shared settings of clusters). An order configuration
+//! such as `broker-a:4;broker-b:4` fixes the broker sets and queue counts over which producers spread the keys of an
+//! ordered topic. It is stored in the topic's entry; if several clusters have the topic, one entry holds it for all.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use super::followers::Followers;
 use super::state::{Catalog, Catalogs};
 
-/// What a name server asks of the leader.
+/// A change of an order configuration, which a name server forwards to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum OrderChange {
     Set(String),
     Remove,
-    /// From a name server's own file. It counts only if the entry has none.
+    /// Imports a value from a name server's local KV file, unless the entry already has one.
     Adopt(String),
 }
 
@@ -34,7 +36,8 @@ impl fmt::Display for Part<'_> {
     }
 }
 
-/// Producers get a configuration in the route of its topic, and cannot send if they cannot parse it.
+/// Parses an order configuration strictly: producers receive it in the topic's route, and cannot send if it is
+/// malformed.
 fn parse(order: &str) -> Result<Vec<Part<'_>>, OrderError> {
     let parts = order.split_terminator(';').map(|text| {
         let part = text.split_once(':').and_then(|(set, queues)| {
@@ -56,17 +59,18 @@ pub(crate) enum OrderError {
     NoActiveSet,
 }
 
-struct ListedTopic<'c> {
+struct CatalogTopic<'c> {
     cluster: &'c str,
     catalog: &'c Catalog,
     entry: TopicEntry,
 }
 
 impl Catalogs {
-    fn listed(&self, topic: &str) -> Option<ListedTopic<'_>> {
+    /// Finds the topic in any catalog, preferring an entry with an order configuration.
+    fn find_topic(&self, topic: &str) -> Option<CatalogTopic<'_>> {
         let all = self.clusters().filter_map(|cluster| {
             let catalog = self.get(cluster)?;
-            Some(ListedTopic {
+            Some(CatalogTopic {
                 cluster,
                 catalog,
                 entry: catalog.setting(topic)?,
@@ -76,27 +80,27 @@ impl Catalogs {
     }
 
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
-        self.listed(topic).is_some()
+        self.find_topic(topic).is_some()
     }
 
     pub(crate) fn order_of(&self, topic: &str) -> Option<String> {
-        self.listed(topic)?.entry.order
+        self.find_topic(topic)?.entry.order
     }
 
-    /// All topics that have an order configuration, with it.
+    /// All pairs of topic and order configuration.
     pub(crate) fn orders(&self) -> impl Iterator<Item = (String, String)> {
         let catalogs = self.clusters().filter_map(|cluster| self.get(cluster));
         catalogs
             .flat_map(|catalog| catalog.of_kind(Kind::Topic))
-            // The search spares the decoding of all other entries.
+            // A substring search avoids decoding every entry.
             .filter(|(_, value)| value.contains("\"order\""))
             .filter_map(|(topic, _)| Some((topic.to_owned(), self.order_of(topic)?)))
     }
 
     /// The queues of an ordered topic at its active sets, whether these run or not.
     pub(crate) fn ordered_queues(&self, topic: &str) -> Vec<QueueData> {
-        let Some(ListedTopic { catalog, entry, .. }) = self
-            .listed(topic)
+        let Some(CatalogTopic { catalog, entry, .. }) = self
+            .find_topic(topic)
             .filter(|listed| listed.entry.order.is_some())
         else {
             return Vec::new();
@@ -115,26 +119,27 @@ impl Catalogs {
         queues.collect()
     }
 
-    /// What is to replace `old` if a tool asks for `wanted`. The stock `updateTopic -c -o true` names every set of the cluster, in an
-    /// order of its own.
+    /// Returns the value to store when a tool asks to replace `old` with `requested`. RocketMQ's
+    /// `updateTopic -c -o true` lists every set of the cluster, inactive ones included, in arbitrary order.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,
         old: Option<String>,
-        wanted: &str,
+        requested: &str,
     ) -> Result<String, OrderError> {
-        let mut parts = parse(wanted)?;
-        let Some(ListedTopic { catalog, entry, .. }) = self.listed(topic) else {
-            return Ok(wanted.to_owned());
+        let mut parts = parse(requested)?;
+        let Some(CatalogTopic { catalog, entry, .. }) = self.find_topic(topic) else {
+            return Ok(requested.to_owned());
         };
-        // While a resize has paused the topic, that decides alone.
+        // While a resize has paused the topic, the resize alone chooses the sets.
         if !entry.is_paused() {
             parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
         }
         if parts.is_empty() {
             return Err(OrderError::NoActiveSet);
         }
-        // The same parts in another order would move keys.
+        // Keep the old value if only the order of the parts differs: reordering would move message keys to other
+        // queues.
         let has_same_parts = |old: &String| {
             parse(old).is_ok_and(|old| BTreeSet::from_iter(&old) == BTreeSet::from_iter(&parts))
         };
@@ -150,16 +155,17 @@ impl Catalogs {
         change: OrderChange,
         followers: &Followers,
     ) -> Option<(String, Proposal)> {
-        let ListedTopic {
+        let CatalogTopic {
             cluster,
             catalog,
             mut entry,
-        } = self.listed(topic)?;
-        // A set that is down may have an earlier release. Only an adoption can wait for it.
+        } = self.find_topic(topic)?;
+        // A set that has not reported may run a release without support for this field. Only `Adopt` can be postponed
+        // until it reports.
         let can_wait = matches!(change, OrderChange::Adopt(_));
         let is_ready = |set| {
             catalog.state_of(set) == SetState::Retired
-                || followers.knows_order(cluster, set).unwrap_or(!can_wait)
+                || followers.supports_order(cluster, set).unwrap_or(!can_wait)
         };
         if entry.order.is_none() && !catalog.of_kind(Kind::Set).all(|(set, _)| is_ready(set)) {
             return None;

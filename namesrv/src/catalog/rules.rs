@@ -1,4 +1,6 @@
-//! Checks a request against the catalogs, and makes a command of it. What is refused never reaches the log.
+//! Validates requests to change a catalog (a cluster's shared settings), and turns them into commands for the Raft log.
+//! A *proposal* edits an existing catalog. *Staging* builds a new one as a draft, in three steps: begin, add and
+//! publish. Refused requests never reach the log.
 
 use minimq_protocol::internal::catalog::map::{
     ABSENT, Entry, MAX_CATALOG_BYTES, MAX_COMMAND_BYTES, Proposal, RESERVED_BYTES, Reason, Refusal,
@@ -12,8 +14,10 @@ pub(super) const MAX_CATALOGS: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
 /// Leaves room for all later revisions.
 const MAX_FIRST_REVISION: i64 = 1 << 48;
+/// Size limit for ordinary changes. The reserve above it is for deletions and urgent changes.
 const USUAL_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES;
-/// A catalog that is rebuilt may have grown into the reserve, and must still have some of it.
+/// Size limit for a draft. The catalog being rebuilt may have grown into the reserve, and part of the reserve must stay
+/// free.
 const DRAFT_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES / 2;
 
 /// A request that has passed the checks.
@@ -159,20 +163,23 @@ fn staged_change(
         );
         return Err(Refusal::new(Reason::Conflict, remark));
     }
-    let others = catalogs.bytes() - current.map_or(0, |catalog| catalog.bytes);
+    let other_catalogs_bytes = catalogs.bytes() - current.map_or(0, |catalog| catalog.bytes);
     let draft = catalogs
         .draft(cluster)
         .filter(|draft| draft.version() == staging.version);
     match (step, draft) {
-        (Step::Begin, None) => begin(catalogs, cluster, &staging.version).map(Some),
+        (Step::Begin, None) => begin_draft(catalogs, cluster, &staging.version).map(Some),
         (Step::Begin, Some(_)) => Ok(None),
         (Step::Add, Some(draft)) => {
             let writes = staged_writes(staging)?;
-            check_room(others + draft.bytes_after(&writes), DRAFT_LIMIT)?;
+            check_room(
+                other_catalogs_bytes + draft.bytes_after(&writes),
+                DRAFT_LIMIT,
+            )?;
             Ok(Some(Change::AddToDraft(writes)))
         }
         (Step::Publish, Some(draft)) => {
-            check_room(others + draft.bytes, DRAFT_LIMIT)?;
+            check_room(other_catalogs_bytes + draft.bytes, DRAFT_LIMIT)?;
             Ok(Some(Change::PublishDraft))
         }
         (Step::Add | Step::Publish, None) => Err(Refusal::new(
@@ -182,7 +189,7 @@ fn staged_change(
     }
 }
 
-fn begin(catalogs: &Catalogs, cluster: &str, version: &Version) -> Result<Change, Refusal> {
+fn begin_draft(catalogs: &Catalogs, cluster: &str, version: &Version) -> Result<Change, Refusal> {
     check_name("the name of a cluster", cluster)?;
     check_name("the id of a catalog", &version.id)?;
     if cluster.contains(',') {
@@ -218,7 +225,7 @@ fn staged_writes(staging: &Staging) -> Result<Writes, Refusal> {
     let write = |entry: &Entry| {
         let revision = match entry.revision {
             ABSENT => first,
-            own if (1..=first).contains(&own) => own,
+            given if (1..=first).contains(&given) => given,
             _ => {
                 return Err(invalid(format!(
                     "the revision of {} must be from 1 to {first}",

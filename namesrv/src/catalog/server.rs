@@ -1,4 +1,5 @@
-//! Answers requests about catalogs at the leader: codes 31100 to 31103.
+//! Serves reads, long polls, changes and status queries for catalogs (the shared settings of clusters) at the leading
+//! name server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::followers::Followers;
 use super::order::OrderChange;
 use super::rules::{self, Accepted, invalid};
 use super::state::{CatalogCommand, Catalogs};
-use super::updates::Updates;
+use super::updates::UpdateEncoder;
 
 pub(crate) const REQUEST_CODES: [i32; 4] = [
     request::READ_CATALOG,
@@ -30,12 +31,13 @@ pub(crate) const REQUEST_CODES: [i32; 4] = [
 pub(super) const MAX_OPEN_READS: usize = 4096;
 const MAX_OPEN_CHANGES: usize = 256;
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// How long a change may wait for those before it. Its sender must still be waiting when it is written.
+/// How long a change may queue behind others. Short enough that the client has not timed out when the change is
+/// written.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Puts commands in one order, and applies them.
+/// The replicated log that orders and applies catalog commands.
 pub(crate) trait CommandLog {
-    /// What has been applied.
+    /// The catalogs as of the last applied command.
     fn catalogs(&self) -> &watch::Sender<Catalogs>;
 
     /// Succeeds if this name server leads, and has applied all that was written before the call.
@@ -48,23 +50,23 @@ pub(crate) trait CommandLog {
     async fn append(&self, command: CatalogCommand) -> Result<(), Refusal>;
 }
 
-/// The leader's state beside the catalogs.
+/// The leader's unreplicated state for serving catalog requests.
 #[derive(Debug)]
 pub(crate) struct CatalogServer {
     pub(crate) checks_access: bool,
     open_reads: Semaphore,
     open_changes: Semaphore,
-    /// One command is written at a time, so an election waits behind one at most.
-    writing: Mutex<()>,
+    /// Only one command is written at a time, so that the election of a master queues behind at most one.
+    write_lock: Mutex<()>,
     followers: watch::Sender<Followers>,
-    updates: Updates,
+    encoder: UpdateEncoder,
 }
 
 pub(crate) fn is_change(code: i32) -> bool {
     [request::CHANGE_CATALOG, request::STAGE_CATALOG].contains(&code)
 }
 
-/// Names the clusters with a catalog in an answer to 103 or 106.
+/// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request (106).
 pub(crate) fn announce(answer: Command, clusters: BTreeSet<String>) -> Command {
     if clusters.is_empty() {
         return answer;
@@ -78,18 +80,18 @@ impl CatalogServer {
             checks_access,
             open_reads: Semaphore::new(MAX_OPEN_READS),
             open_changes: Semaphore::new(MAX_OPEN_CHANGES),
-            writing: Mutex::default(),
+            write_lock: Mutex::default(),
             followers: watch::Sender::default(),
-            updates: Updates::new(checks_access),
+            encoder: UpdateEncoder::new(checks_access),
         }
     }
 
     /// No command is written until the guard is dropped.
     pub(crate) async fn pause_changes(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().await
+        self.write_lock.lock().await
     }
 
-    /// The caller has checked the sender's rights.
+    /// Answers a catalog request. The caller must have checked the sender's rights.
     pub(crate) async fn answer(&self, log: &impl CommandLog, request: &Command) -> Command {
         match self.handle(log, request).await {
             Ok(body) => Command::response_to(request, response::SUCCESS).with_body(body),
@@ -98,12 +100,12 @@ impl CatalogServer {
     }
 
     async fn handle(&self, log: &impl CommandLog, request: &Command) -> Result<Bytes, Refusal> {
-        let open = if is_change(request.code) {
+        let permits = if is_change(request.code) {
             &self.open_changes
         } else {
             &self.open_reads
         };
-        let _permit = open.try_acquire().map_err(|_| busy())?;
+        let _permit = permits.try_acquire().map_err(|_| busy())?;
         let header: CatalogHeader<'_> = request
             .header()
             .map_err(|error| invalid(error.to_string()))?;
@@ -123,7 +125,8 @@ impl CatalogServer {
         Ok(body.into())
     }
 
-    /// A name server without access control does not start with a protected catalog, but may get one from the others.
+    /// Refuses if the catalog requires access control and this name server has none. Startup checks this too, but such
+    /// a catalog can arrive later by replication.
     fn check_protection(
         &self,
         log: &impl CommandLog,
@@ -151,14 +154,14 @@ impl CatalogServer {
             self.followers
                 .send_modify(|followers| followers.record(cluster, progress));
         }
-        let has_news = |catalogs: &Catalogs| match (catalogs.get(cluster), &read.known) {
+        let has_changes = |catalogs: &Catalogs| match (catalogs.get(cluster), &read.known) {
             (Some(catalog), Some(known)) => {
                 catalog.id != known.id || catalog.revision > known.revision
             }
             (catalog, _) => catalog.is_some(),
         };
-        hold(log.catalogs(), read.wait_ms, has_news).await;
-        let body = self.updates.encode(log.catalogs(), cluster, &read).await?;
+        long_poll(log.catalogs(), read.wait_ms, has_changes).await;
+        let body = self.encoder.encode(log.catalogs(), cluster, &read).await?;
         if exists() {
             self.check_protection(log, header)?;
         }
@@ -179,7 +182,7 @@ impl CatalogServer {
                 lagging.retain(|set| !followers.has_applied(cluster, set, &version));
                 lagging.is_empty()
             };
-            hold(&self.followers, query.wait_ms, none_lags).await;
+            long_poll(&self.followers, query.wait_ms, none_lags).await;
         }
         let followers = self.followers.borrow().list(cluster);
         let catalogs = log.catalogs().borrow();
@@ -201,7 +204,7 @@ impl CatalogServer {
         header: &CatalogHeader<'_>,
         request: &Command,
     ) -> Result<Version, Refusal> {
-        let _writing = timeout(QUEUE_TIMEOUT, self.writing.lock())
+        let _writing = timeout(QUEUE_TIMEOUT, self.write_lock.lock())
             .await
             .map_err(|_| busy())?;
         log.catch_up().await?;
@@ -233,14 +236,15 @@ impl CatalogServer {
         Ok(version)
     }
 
-    /// Returns the [`Catalogs::sequence`] that has the change. `None`: no catalog can hold the topic's order now.
+    /// Changes a topic's order configuration. Returns the [`Catalogs::sequence`] that includes the change, or `None` if
+    /// no catalog can store the configuration now.
     pub(crate) async fn change_order(
         &self,
         log: &impl CommandLog,
         topic: &str,
         change: OrderChange,
     ) -> Result<Option<u64>, Refusal> {
-        let _writing = timeout(QUEUE_TIMEOUT, self.writing.lock())
+        let _writing = timeout(QUEUE_TIMEOUT, self.write_lock.lock())
             .await
             .map_err(|_| busy())?;
         log.catch_up().await?;
@@ -273,11 +277,15 @@ impl CatalogServer {
     }
 }
 
-/// Waits for a condition, which is tested at least once. The answer is due either way.
-async fn hold<T>(state: &watch::Sender<T>, wait_ms: i64, mut is_due: impl FnMut(&T) -> bool) {
-    if !is_due(&state.borrow()) && wait_ms > 0 {
+/// Waits until `is_ready` holds or `wait_ms` has passed. The condition is tested at least once.
+async fn long_poll<T>(
+    state: &watch::Sender<T>,
+    wait_ms: i64,
+    mut is_ready: impl FnMut(&T) -> bool,
+) {
+    if !is_ready(&state.borrow()) && wait_ms > 0 {
         let wait = Duration::from_millis(wait_ms.min(MAX_WAIT_MS).unsigned_abs());
-        let _ = timeout(wait, state.subscribe().wait_for(is_due)).await;
+        let _ = timeout(wait, state.subscribe().wait_for(is_ready)).await;
     }
 }
 

@@ -1,4 +1,5 @@
-//! The replicated state of all catalogs. Its serialized form is part of the Raft log.
+//! The replicated state of all catalogs. A catalog is a versioned key-value map of the settings that a cluster's
+//! brokers share. The serialized form of these types is part of the Raft log.
 //!
 //! The leader checks revisions and limits before it writes a command, and the command applies only to the state that was
 //! checked. So name servers whose releases have different rules still reach the same state.
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use minimq_protocol::internal::catalog::map::{Version, entry_bytes};
 use serde::{Deserialize, Serialize};
 
-/// A reader that is more revisions behind gets the whole catalog.
+/// Number of revisions whose changed keys are remembered. A reader that is further behind gets the whole catalog.
 pub(super) const MAX_HISTORY: usize = 256;
 
 pub(super) type Key = Arc<str>;
@@ -21,9 +22,11 @@ pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
     pub(crate) sequence: u64,
     by_cluster: BTreeMap<String, Arc<Catalog>>,
-    /// One for all clusters, so that interrupted attempts do not add up.
+    /// A new catalog that is being uploaded. All clusters share this one slot, so that abandoned drafts do not
+    /// accumulate.
     draft: Option<Draft>,
-    /// Some command has needed it. This never ends, because a name server cannot tell which values are secret.
+    /// Whether any command has required access control. Never reset, because a name server cannot tell which values are
+    /// secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_access_control: bool,
 }
@@ -68,7 +71,7 @@ pub(super) type Writes = BTreeMap<Key, Option<Stored>>;
 /// A change of one cluster's catalog or draft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CatalogCommand {
-    /// The [`Catalogs::sequence`] against which it was checked.
+    /// The [`Catalogs::sequence`] against which the command was validated.
     sequence: u64,
     cluster: String,
     change: Change,
@@ -104,7 +107,7 @@ impl CatalogCommand {
         writes.keys().chain(values).map(|text| text.len()).sum()
     }
 
-    /// The cluster to which it gives a catalog.
+    /// The cluster whose draft this command publishes, if it publishes one.
     pub(crate) fn published_cluster(&self) -> Option<&str> {
         (self.change == Change::PublishDraft).then_some(&self.cluster)
     }

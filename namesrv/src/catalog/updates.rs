@@ -1,4 +1,5 @@
-//! Encodes what readers get: the changes since their version, or a whole catalog.
+//! Encodes the answer to a read of a catalog (a cluster's shared settings): the changes since the reader's version, or
+//! else the whole catalog.
 
 use std::sync::Arc;
 
@@ -10,25 +11,25 @@ use tokio::sync::{Mutex, watch};
 
 use super::state::{Catalog, Catalogs};
 
-/// An answer with more bytes of values is encoded on another thread.
-const LARGE_ANSWER: usize = 64 << 10;
+/// An answer whose values exceed this size is encoded on a blocking thread.
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// Encodes one answer at a time, so that readers leave the other cores to elections.
 #[derive(Debug)]
-pub(super) struct Updates {
+pub(super) struct UpdateEncoder {
     checks_access: bool,
-    /// When a cluster starts, all its sets ask for the same.
-    last_whole: Mutex<Option<Whole>>,
+    /// The last full catalog encoded. When a cluster starts, all its masters request the same one.
+    cache: Mutex<Option<CachedFullCatalog>>,
 }
 
 #[derive(Debug)]
-struct Whole {
+struct CachedFullCatalog {
     cluster: String,
     version: Version,
     body: Bytes,
 }
 
-impl Whole {
+impl CachedFullCatalog {
     fn includes(&self, cluster: &str, version: &Version) -> bool {
         self.cluster == cluster
             && self.version.id == version.id
@@ -36,11 +37,11 @@ impl Whole {
     }
 }
 
-impl Updates {
+impl UpdateEncoder {
     pub(super) fn new(checks_access: bool) -> Self {
         Self {
             checks_access,
-            last_whole: Mutex::default(),
+            cache: Mutex::default(),
         }
     }
 
@@ -50,12 +51,12 @@ impl Updates {
         cluster: &str,
         read: &Read,
     ) -> Result<Bytes, Refusal> {
-        let at_arrival = catalogs.borrow().version(cluster);
-        let mut last_whole = self.last_whole.lock().await;
+        let version_at_arrival = catalogs.borrow().version(cluster);
+        let mut cache = self.cache.lock().await;
         let catalog = catalogs.borrow().get(cluster).map(Arc::clone);
         let mut update = Update::default();
         update.checks_access = self.checks_access;
-        let (Some(catalog), Some(at_arrival)) = (catalog, at_arrival) else {
+        let (Some(catalog), Some(version_at_arrival)) = (catalog, version_at_arrival) else {
             return Ok(update.to_wire().into());
         };
         let changed = read
@@ -63,21 +64,23 @@ impl Updates {
             .as_ref()
             .and_then(|known| catalog.changed_since(known));
         update.is_whole = changed.is_none();
-        let is_shared = update.is_whole && read.keys.is_none();
-        if is_shared
-            && let Some(whole) = &*last_whole
-            && whole.includes(cluster, &at_arrival)
+        let is_cacheable = update.is_whole && read.keys.is_none();
+        if is_cacheable
+            && let Some(cached) = &*cache
+            && cached.includes(cluster, &version_at_arrival)
         {
-            return Ok(whole.body.clone());
+            return Ok(cached.body.clone());
         }
         match (changed, &read.keys) {
             (Some(changed), None) => fill(&mut update, &catalog, changed),
-            (Some(changed), Some(wanted)) => fill(
+            (Some(changed), Some(requested)) => fill(
                 &mut update,
                 &catalog,
-                changed.into_iter().filter(|key| wanted.contains(*key)),
+                changed.into_iter().filter(|key| requested.contains(*key)),
             ),
-            (None, Some(wanted)) => fill(&mut update, &catalog, wanted.iter().map(String::as_str)),
+            (None, Some(requested)) => {
+                fill(&mut update, &catalog, requested.iter().map(String::as_str))
+            }
             (None, None) => fill(
                 &mut update,
                 &catalog,
@@ -85,11 +88,11 @@ impl Updates {
             ),
         }
         let version = catalog.version();
-        // While it is shared, a change has to copy it.
+        // Release the `Arc` before encoding: while it is held, a change has to clone the catalog.
         drop(catalog);
         let body = to_wire(update).await?;
-        if is_shared {
-            *last_whole = Some(Whole {
+        if is_cacheable {
+            *cache = Some(CachedFullCatalog {
                 cluster: cluster.to_owned(),
                 version,
                 body: body.clone(),
@@ -116,7 +119,7 @@ fn fill<'a>(update: &mut Update, catalog: &Catalog, keys: impl IntoIterator<Item
 
 async fn to_wire(update: Update) -> Result<Bytes, Refusal> {
     let bytes: usize = update.entries.iter().map(|entry| entry.value.0.len()).sum();
-    if bytes <= LARGE_ANSWER {
+    if bytes <= MAX_INLINE_BYTES {
         return Ok(update.to_wire().into());
     }
     let encoded = tokio::task::spawn_blocking(move || update.to_wire().into()).await;

@@ -1,4 +1,5 @@
-//! The users in the catalogs. A name server takes their administrators for its own.
+//! Extracts the user entries from the catalogs (the shared settings of clusters). A name server accepts the
+//! administrators among these users as its own administrators.
 
 use std::ops::Bound;
 
@@ -26,7 +27,7 @@ impl Catalogs {
         self.all().map(content).collect()
     }
 
-    /// Differs whenever [`Self::users`] does, and copies no entry.
+    /// A cheap fingerprint of [`Self::users`]: each catalog's id and the revisions of its user entries.
     pub(crate) fn user_revisions(&self) -> Vec<(String, Vec<i64>)> {
         let revisions = |catalog: &Catalog| {
             (
