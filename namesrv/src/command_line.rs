@@ -1,5 +1,5 @@
-//! The program `mqnamesrv`: options, start, the line it prints when it is ready, and the end (`NamesrvConfig` of
-//! RocketMQ 4.9.8).
+//! The program `mqnamesrv`: parses options, loads the configuration (`NamesrvConfig` of RocketMQ 4.9.8), starts the
+//! name server, prints the ready line, and shuts down on a signal.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -52,40 +52,44 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     if arguments.test {
         return options.test(&config, || check(&config.get()));
     }
-    let logging = logging::init(&config.get().logging, "namesrv").map_err(text)?;
+    let logging = logging::init(&config.get().logging, "namesrv").map_err(error_text)?;
     options.announce_file();
     program::warn_and_raise_limits(&config);
-    let blocking = config.get().max_slow_requests + 8;
-    program::block_on("namesrv", blocking, serve(Arc::new(config), logging))
+    let blocking_threads = config.get().max_slow_requests + 8;
+    program::block_on(
+        "namesrv",
+        blocking_threads,
+        serve(Arc::new(config), logging),
+    )
 }
 
-/// What a start would refuse.
+/// Runs the startup checks on folders, files, TLS and the listen address, for `--test`.
 fn check(keys: &NamesrvConfig) -> Result<(), String> {
     let folders = [keys.kv_config_path.parent(), keys.logging.folder.as_deref()]
         .into_iter()
         .flatten();
-    let decisions = keys
+    let raft_folder = keys
         .enable_controller_in_namesrv
         .then_some(&*keys.controller_store_path);
     folders
-        .chain(decisions)
+        .chain(raft_folder)
         .try_for_each(program::check_folder)?;
-    atomic_file::check(&keys.kv_config_path, KvConfigTable::from_json).map_err(text)?;
+    atomic_file::check(&keys.kv_config_path, KvConfigTable::from_json).map_err(error_text)?;
     if keys.acl_enable {
-        AccessControl::read(access_settings(keys), Clock::system()).map_err(text)?;
+        AccessControl::read(access_settings(keys), Clock::system()).map_err(error_text)?;
     }
     keys.tls()
         .check()
         .and_then(|()| keys.client_tls().check())
-        .map_err(text)?;
-    let addr = keys.listen_addr().map_err(text)?;
-    program::check_address(addr).map_err(|error| text(cannot_listen(&addr, &error)))
+        .map_err(error_text)?;
+    let addr = keys.listen_addr().map_err(error_text)?;
+    program::check_address(addr).map_err(|error| error_text(cannot_listen(&addr, &error)))
 }
 
 fn load(options: &program::Options) -> Result<Config<NamesrvConfig>, String> {
     let sources = options.sources()?;
     let config =
-        Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).map_err(text)?;
+        Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).map_err(error_text)?;
     // As in RocketMQ, changes are stored in the file of `-c`, unless a key names another one.
     if options.config_file.is_none() || config.origin("configStorePath") != Origin::Default {
         config.store_in(config.get().config_store_path.clone());
@@ -95,22 +99,22 @@ fn load(options: &program::Options) -> Result<Config<NamesrvConfig>, String> {
 
 async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(), String> {
     let shutdown = Shutdown::new();
-    shutdown.on_signals().map_err(text)?;
+    shutdown.on_signals().map_err(error_text)?;
     // Kept as long as the server runs, because a request may change the log level.
     let logging = Arc::new(logging);
     loop {
-        let level = logging.clone();
+        let log_handle = logging.clone();
         let running = NameServer::start_with(
             config.clone(),
             Box::new(move |update, keys| {
                 if update.changed("logLevel")
-                    && let Err(error) = level.set_level(&keys.logging.level)
+                    && let Err(error) = log_handle.set_level(&keys.logging.level)
                 {
                     tracing::error!("{error}");
                 }
             }),
         )
-        .map_err(text)?;
+        .map_err(error_text)?;
         let addr = running.local_addr();
         tracing::info!("listening on {addr}");
         ready::announce(format_args!(
@@ -134,6 +138,6 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -1,5 +1,6 @@
-//! The keys of the name server, with RocketMQ's names and defaults (`NamesrvConfig` of RocketMQ 4.9.8), and the list
-//! of keys that no request may change.
+//! The name server's configuration keys, with RocketMQ's names and defaults (`NamesrvConfig` of RocketMQ 4.9.8), and
+//! the list of keys that no request may change. "Name servers that agree" form a Raft group, which elects the brokers'
+//! masters.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -181,20 +182,20 @@ impl NamesrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///
     /// # Errors
-    /// `bindAddress` is not an IP address, a `tls.` key has an unknown value, or the keys about agreement with other name
-    /// servers are incomplete or wrong.
+    /// `bindAddress` is not an IP address, a `tls.` key has an unknown value, or the keys of the Raft group are
+    /// incomplete or wrong.
     pub fn finish(config: &mut Self) -> Result<(), Invalid> {
         config.bind_ip()?;
         config.peers()?;
         tls::check(config)
     }
 
-    /// The id of this name server, and all name servers that agree. `None` without `enableControllerInNamesrv`.
+    /// The id of this name server, and all members of its Raft group. `None` without `enableControllerInNamesrv`.
     ///
     /// # Errors
-    /// The list has a fault, or the id is not in it.
+    /// The peer list is malformed or lacks this id, or the credentials are incomplete.
     pub fn peers(&self) -> Result<Option<(ServerId, Peers)>, Invalid> {
-        // `accessKey` is not checked then: it may come from an environment variable that is meant for another program.
+        // Without Raft, `accessKey` is not checked: it may come from an environment variable meant for another program.
         if !self.enable_controller_in_namesrv {
             return Ok(None);
         }
@@ -204,8 +205,8 @@ impl NamesrvConfig {
         }
         let peers = Peers::parse(&self.controller_peers);
         let peers = peers.map_err(|expected| Invalid::new("controllerDLegerPeers", expected))?;
-        let own = ServerId::parse(&self.controller_self_id);
-        let Some(own) = own.filter(|id| peers.addr(*id).is_some()) else {
+        let local_id = ServerId::parse(&self.controller_self_id);
+        let Some(local_id) = local_id.filter(|id| peers.addr(*id).is_some()) else {
             let ids: Vec<String> = peers.ids().map(|id| id.to_string()).collect();
             let expected = format!("an id in controllerDLegerPeers: {}", ids.join(" or "));
             return Err(Invalid::new("controllerDLegerSelfId", expected));
@@ -215,7 +216,7 @@ impl NamesrvConfig {
                 "an admin account: with aclEnable=true the other name servers require one";
             return Err(Invalid::new("accessKey", expected));
         }
-        Ok(Some((own, peers)))
+        Ok(Some((local_id, peers)))
     }
 
     /// The address to listen on.
@@ -263,7 +264,8 @@ impl NamesrvConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// TLS towards the other name servers. They are its clients too, so it checks them as it checks clients.
+    /// TLS settings for connecting to the other name servers. They are also clients of this one, so their certificates
+    /// are verified whenever client certificates are.
     pub(crate) fn client_tls(&self) -> ClientTls {
         let mut tls = ClientTls::of_server(tls::values(self));
         tls.auth_server |= self.tls_auth_client;
@@ -387,8 +389,8 @@ mod tests {
             assert!(error.contains(cause), "{sets:?}: {error}");
         }
         let config = load(&[peers, "controllerDLegerSelfId=n2"]).unwrap();
-        let (own, peers) = config.get().peers().unwrap().unwrap();
-        assert_eq!(peers.addr(own), Some("127.0.0.1:3"));
+        let (local_id, peers) = config.get().peers().unwrap().unwrap();
+        assert_eq!(peers.addr(local_id), Some("127.0.0.1:3"));
         // Without enableControllerInNamesrv the other keys are ignored.
         let unused = super::tests::load(&["controllerDLegerPeers=x", "accessKey=a"]).unwrap();
         assert!(unused.get().peers().unwrap().is_none());
