@@ -28,7 +28,7 @@ impl Default for Embedding {
     fn default() -> Self {
         Self {
             on_update: Box::new(|_, _| ()),
-            silence_ms: consensus::SILENCE_MS,
+            silence_ms: consensus::HEARTBEAT_TIMEOUT_MS,
             users: None,
             node: None,
         }

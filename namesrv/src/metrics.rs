@@ -37,9 +37,9 @@ impl State {
             problems.add(
                 Impact::NotReady,
                 ProblemKind::Disk,
-                consensus.lack_of_room(),
+                consensus.disk_full_problem(),
             );
-            let hangs = consensus.lack_of_room().is_none() && consensus.has_missed_election();
+            let hangs = consensus.disk_full_problem().is_none() && consensus.has_missed_election();
             let hangs = hangs.then_some(
                 "the disk of this name server hangs, so the others have elected a master without it: check the volume of its controllerStorePath",
             );

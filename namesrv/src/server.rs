@@ -138,7 +138,7 @@ impl NameServer {
                     peers,
                     &keys,
                     client,
-                    Brokers::with_silence(silence_ms).with_set_size(set_size),
+                    Brokers::with_heartbeat_timeout(silence_ms).with_set_size(set_size),
                     access.is_some(),
                 )?)
             }
@@ -248,8 +248,8 @@ impl Running {
         };
         Some(
             consensus
-                .lack_of_room()
-                .or_else(|| consensus.formation_problem())
+                .disk_full_problem()
+                .or_else(|| consensus.membership_problem())
                 .unwrap_or_else(|| general.to_owned()),
         )
     }

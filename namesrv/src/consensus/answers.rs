@@ -1,5 +1,6 @@
-//! Requests about what the name servers agree on: from brokers (31020), from other name servers (31023), and from tools
-//! (1005, 1006 and 1011, `ControllerRequestProcessor` of RocketMQ 5.x).
+//! Handles the requests to the name servers' Raft group, which elects the master of each broker set (a master and its
+//! slaves): heartbeats from brokers (`REPORT_MEMBER`), Raft messages from peers (`AGREE`), and requests from tools
+//! (`ControllerRequestProcessor` of RocketMQ 5.x).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,16 +25,17 @@ use openraft::storage::Snapshot;
 use serde::Serialize;
 
 use super::Consensus;
-use super::heard::Refused;
+use super::heartbeats::Refused;
 use super::network::{CONFIRMED_FIELD, Hello, step};
 use super::peers::ServerId;
-use super::renewal::Unfit;
+use super::renewal::RejoinReason;
 use super::state::BrokerSet;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
-/// A leader that no majority has answered for this long counts as none. The others have begun an election by then.
-const CUT_OFF_MS: u64 = 5_000;
+/// A leader that no quorum has acknowledged for this long is no longer reported as leader. Its peers have started an
+/// election by then.
+const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
 /// Answer with this code and remark.
 pub(super) struct Refusal(i32, String);
@@ -50,7 +52,7 @@ pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T, Refusal> {
 
 impl Consensus {
     /// Whether this module handles the request.
-    pub(crate) fn answers(code: i32) -> bool {
+    pub(crate) fn handles(code: i32) -> bool {
         [
             request::REPORT_MEMBER,
             request::AGREE,
@@ -62,51 +64,48 @@ impl Consensus {
         .contains(&code)
     }
 
-    /// Answers a request when others have agreed.
-    pub(crate) fn take(
+    /// Handles a request in a new task, because it may have to wait for a quorum.
+    pub(crate) fn spawn_request(
         self: &Arc<Self>,
         request: Command,
         change: Option<AuditedChange>,
         answers: &mut Answers<'_>,
     ) {
-        let later = answers.later(request.id());
-        let turns = match request.ext.get("step") {
-            Some(step::APPEND) => &self.append_turns,
-            _ => &self.turns,
+        let responder = answers.later(request.id());
+        let permits = match request.ext.get("step") {
+            Some(step::APPEND) => &self.append_permits,
+            _ => &self.permits,
         };
-        let Ok(turn) = turns.clone().try_acquire_owned() else {
-            return later.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
+            return responder.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
         };
-        let own = self.clone();
+        let consensus = self.clone();
         let connection = answers.connection().id();
         tokio::spawn(async move {
-            let answer =
-                own.answer(&request, connection)
-                    .await
-                    .unwrap_or_else(|Refusal(code, remark)| {
-                        Command::response_to(&request, code).with_remark(remark)
-                    });
+            let answer = consensus.answer(&request, connection).await.unwrap_or_else(
+                |Refusal(code, remark)| Command::response_to(&request, code).with_remark(remark),
+            );
             if let Some(change) = change {
                 change.answered(&answer);
             }
-            later.respond(answer);
-            drop(turn);
+            responder.respond(answer);
+            drop(permit);
         });
     }
 
     async fn answer(&self, request: &Command, connection: u64) -> Result<Command, Refusal> {
-        let done = Command::response_to(request, response::SUCCESS);
+        let success = Command::response_to(request, response::SUCCESS);
         match request.code {
-            request::REPORT_MEMBER => self.report(request, connection, done),
-            request::AGREE => Ok(done.with_body(self.agree(request).await?)),
-            request::ELECT_MASTER => self.elect(request).await.map(|()| done),
-            request::CLEAN_BROKER_DATA => self.remove(request).await.map(|()| done),
-            request::CONTROLLER_GET_METADATA_INFO => Ok(self.metadata(done)),
-            _ => Ok(done.with_body(self.sync_state(request).await?.to_wire())),
+            request::REPORT_MEMBER => self.handle_heartbeat(request, connection, success),
+            request::AGREE => Ok(success.with_body(self.handle_peer_request(request).await?)),
+            request::ELECT_MASTER => self.elect(request).await.map(|()| success),
+            request::CLEAN_BROKER_DATA => self.remove(request).await.map(|()| success),
+            request::CONTROLLER_GET_METADATA_INFO => Ok(self.metadata(success)),
+            _ => Ok(success.with_body(self.sync_state(request).await?.to_wire())),
         }
     }
 
-    /// Where the master of a set is, if it was elected after this epoch.
+    /// The address of the set's master, if it was elected after `epoch`.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
         self.machine.read(|sets| {
@@ -131,22 +130,23 @@ impl Consensus {
         self.brokers.lock().can_fail_over(set)
     }
 
-    fn report(
+    /// Records a broker's heartbeat, and answers with its set's master, epoch and in-sync set.
+    fn handle_heartbeat(
         &self,
         request: &Command,
         connection: u64,
-        done: Command,
+        success: Command,
     ) -> Result<Command, Refusal> {
         let report: ReportMemberRequest<'_> = request.header()?;
         let set = self
             .machine
             .read(|sets| sets.get(report.broker_name).cloned());
         let set = set.unwrap_or_default();
-        let agreed = set.members.get(&report.broker_id);
-        let agreed = agreed.map(|member| member.store.as_str());
-        if agreed != Some(report.store_id) && self.may_be_of_other_group(&report) {
+        let committed = set.members.get(&report.broker_id);
+        let committed = committed.map(|member| member.store.as_str());
+        if committed != Some(report.store_id) && self.may_be_of_other_group(&report) {
             if self.voter_count() == 0 {
-                return Ok(done.with_header(&ReportMemberResponse::default()));
+                return Ok(success.with_header(&ReportMemberResponse::default()));
             }
             let listed = request.ext.get(NAME_SERVER_COUNT_FIELD);
             if self.is_minority_of(listed.map_or(Ok(0), str::parse)?) {
@@ -157,11 +157,11 @@ impl Consensus {
             }
         }
         let mut brokers = self.brokers.lock();
-        match brokers.hear(&report, agreed, self.now_ms()) {
-            Err(Refused::Twice { .. }) if brokers.note_successor(&report) => {
-                return Ok(done.with_header(&ReportMemberResponse::default()));
+        match brokers.hear(&report, committed, self.now_ms()) {
+            Err(Refused::Twice { .. }) if brokers.record_duplicate(&report) => {
+                return Ok(success.with_header(&ReportMemberResponse::default()));
             }
-            heard => heard?,
+            recorded => recorded?,
         }
         if let Some(ms) = request.ext.get(ALLOWED_SILENCE_FIELD) {
             brokers.watch(&report, ms.parse()?, connection);
@@ -170,15 +170,15 @@ impl Consensus {
         let vitals = vitals.map(|json| Vitals::from_json(json.as_bytes()));
         let vitals = vitals.transpose()?.unwrap_or_default();
         let is_too_slow = brokers.examine(&report, vitals, &set, self.now_ms());
-        self.has_report.notify_one();
-        let is_wanted = brokers.steps_down(&report, self.now_ms());
+        self.heartbeat_received.notify_one();
+        let is_step_down_requested = brokers.should_step_down(&report, self.now_ms());
         let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
-            && brokers.cannot_write(&report, &set, self.now_ms());
+            && brokers.record_write_failure(&report, &set, self.now_ms());
         let may_act = brokers.may_act_on(&report, &set);
         drop(brokers);
         let leader = self.leader();
         let leads = leader == Some(self.id);
-        // Without a leader nobody would be elected in its place.
+        // A master hands over only if there is a Raft leader to elect its successor.
         let hands_over =
             !report.leaving && (is_replaceable && leader.is_some() || is_too_slow && leads);
         if hands_over && is_replaceable {
@@ -191,23 +191,23 @@ impl Consensus {
         let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
-        let done = if leads {
+        let success = if leads {
             let verdict = self
                 .brokers
                 .lock()
                 .verdict(report.broker_name, self.now_ms());
-            done.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire()))
+            success.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire()))
         } else {
-            done
+            success
         };
-        Ok(done.with_header(&ReportMemberResponse {
+        Ok(success.with_header(&ReportMemberResponse {
             epoch: set.epoch,
             master_broker_id: set.master,
             master_addr: master.map(|master| Cow::Borrowed(master.addr.as_str())),
             ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
             in_sync: in_sync.join(",").into(),
             version: set.version,
-            step_down: is_wanted || hands_over,
+            step_down: is_step_down_requested || hands_over,
             time: Some(Clock::system().now_ms()),
         }))
     }
@@ -215,7 +215,7 @@ impl Consensus {
     /// Handles an administrator's request for another master.
     async fn elect(&self, request: &Command) -> Result<(), Refusal> {
         let header: ElectMemberRequest<'_> = request.header()?;
-        self.confirm_lead().await?;
+        self.confirm_leadership().await?;
         let now = self.now_ms();
         let command = {
             let mut brokers = self.brokers.lock();
@@ -232,7 +232,7 @@ impl Consensus {
     /// Handles an administrator's request to remove a broker from its set.
     async fn remove(&self, request: &Command) -> Result<(), Refusal> {
         let header: RemoveMemberRequest<'_> = request.header()?;
-        self.confirm_lead().await?;
+        self.confirm_leadership().await?;
         let command = {
             let (now, brokers) = (self.now_ms(), self.brokers.lock());
             self.machine.read(|sets| brokers.remove(sets, &header, now))
@@ -241,7 +241,7 @@ impl Consensus {
     }
 
     /// Handles a request from another name server.
-    async fn agree(&self, request: &Command) -> Result<Vec<u8>, Refusal> {
+    async fn handle_peer_request(&self, request: &Command) -> Result<Vec<u8>, Refusal> {
         let header: AgreeRequest<'_> = request.header()?;
         let id = self.id;
         if ServerId::parse(header.to) != Some(id) {
@@ -253,7 +253,7 @@ impl Consensus {
         if header.step == step::HELLO {
             return json(&self.hello());
         }
-        if header.store != Some(self.own.store.as_str()) {
+        if header.store != Some(self.identity.store.as_str()) {
             return refuse(format!(
                 "{id} has lost its store, or belongs to another group"
             ));
@@ -267,28 +267,29 @@ impl Consensus {
         let raft = self.working_raft().or_else(refuse)?;
         match header.step {
             step::APPEND => {
-                let asked = serde_json::from_slice(&request.body)?;
+                let rpc = serde_json::from_slice(&request.body)?;
                 let confirmed = request
                     .ext
                     .get(CONFIRMED_FIELD)
                     .map(str::parse)
                     .transpose()?;
-                if self.has_lost_entries(&asked, confirmed) {
-                    self.unfit.send_replace(Some(Unfit::OutdatedLog));
-                    return refuse(format!("{id} {}", Unfit::OutdatedLog));
+                if self.has_lost_entries(&rpc, confirmed) {
+                    self.rejoin_reason
+                        .send_replace(Some(RejoinReason::OutdatedLog));
+                    return refuse(format!("{id} {}", RejoinReason::OutdatedLog));
                 }
-                let answer = raft.append_entries(asked).await?;
+                let answer = raft.append_entries(rpc).await?;
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.has_had_leader.store(true, Ordering::Relaxed);
-                    self.is_led();
+                    self.reset_election_timer();
                 }
                 json(&answer)
             }
             step::VOTE => {
-                let asked = serde_json::from_slice(&request.body)?;
-                let answer = raft.vote(asked).await?;
+                let rpc = serde_json::from_slice(&request.body)?;
+                let answer = raft.vote(rpc).await?;
                 if answer.vote_granted {
-                    self.is_led();
+                    self.reset_election_timer();
                 }
                 json(&answer)
             }
@@ -313,44 +314,48 @@ impl Consensus {
     }
 
     pub(super) fn hello(&self) -> Hello {
-        let known = self
+        let membership = self
             .raft
             .get()
             .map(|raft| raft.metrics().borrow().membership_config.clone());
-        let members = known.as_ref().map(|known| {
-            known
+        let members = membership.as_ref().map(|membership| {
+            membership
                 .nodes()
                 .map(|(id, server)| (*id, server.clone()))
                 .collect()
         });
         Hello {
-            server: self.own.clone(),
-            run: self.run,
+            server: self.identity.clone(),
+            run: self.run_id,
             peers: self.peers.to_string(),
             members,
             keeps_catalogs: true,
             has_orders: self.applied_catalogs().orders().next().is_some(),
             checks_access: self.catalog_server.checks_access,
-            member: Some(self.member),
+            member: Some(self.raft_id),
             leads: self.leader() == Some(self.id),
-            membership_index: known.and_then(|known| known.log_id().index()),
+            membership_index: membership.and_then(|membership| membership.log_id().index()),
             time_ms: Some(Clock::system().now_ms()),
         }
     }
 
     /// The leader, if this name server takes part in a group that can elect masters.
     pub(crate) fn leader(&self) -> Option<ServerId> {
-        let now = self.working_raft().ok()?.metrics().borrow().clone();
+        let metrics = self.working_raft().ok()?.metrics().borrow().clone();
         // openraft keeps a leader that has lost its majority until it hears of a newer one.
-        let is_cut_off = now.current_leader == Some(self.member)
-            && now.millis_since_quorum_ack.is_none_or(|ms| ms > CUT_OFF_MS);
-        let works = now.running_state.is_ok() && !is_cut_off;
-        now.current_leader
+        let has_lost_quorum = metrics.current_leader == Some(self.raft_id)
+            && metrics
+                .millis_since_quorum_ack
+                .is_none_or(|ms| ms > QUORUM_TIMEOUT_MS);
+        let works = metrics.running_state.is_ok() && !has_lost_quorum;
+        metrics
+            .current_leader
             .filter(|_| works)
-            .map(ServerId::of_member)
+            .map(ServerId::from_raft_id)
     }
 
-    /// While its disk hangs, this name server cannot learn of another leader. But the members show that one has elected a master.
+    /// Whether the heartbeats show a master election that this name server has missed because its disk hangs. In that
+    /// state Raft cannot learn of a new leader.
     pub(crate) fn has_missed_election(&self) -> bool {
         if !self.log.is_stalled() {
             return false;
@@ -361,10 +366,10 @@ impl Consensus {
         self.machine.read(|sets| sets.iter().any(is_outdated))
     }
 
-    fn metadata(&self, done: Command) -> Command {
+    fn metadata(&self, success: Command) -> Command {
         let leader = self.leader().filter(|_| !self.has_missed_election());
         let ids: Vec<String> = self.peers.ids().map(|id| id.to_string()).collect();
-        done.with_header(&GetMetaDataResponse {
+        success.with_header(&GetMetaDataResponse {
             group: ids.join(";").into(),
             controller_leader_id: leader.map(|id| id.to_string().into()),
             controller_leader_address: leader.and_then(|id| self.peers.addr(id)).map(Cow::Borrowed),
@@ -379,14 +384,16 @@ impl Consensus {
             [] => Vec::new(),
             body => minimq_protocol::json::decode(body)?,
         };
-        self.confirm_lead().await?;
+        self.confirm_leadership().await?;
         let (now, brokers) = (self.now_ms(), self.brokers.lock());
-        let is_there = |set: &str, id| brokers.is_there(set, id, now);
+        let is_alive = |set: &str, id| brokers.is_alive(set, id, now);
         let replicas_info_table = self.machine.read(|sets| {
-            let wanted = sets.iter();
-            let wanted =
-                wanted.filter(|(name, _)| names.is_empty() || names.iter().any(|one| one == name));
-            let info = wanted.map(|(name, set)| (name.to_owned(), info(name, set, is_there)));
+            let requested = sets.iter();
+            let requested = requested.filter(|(name, _)| {
+                names.is_empty() || names.iter().any(|requested_name| requested_name == name)
+            });
+            let info =
+                requested.map(|(name, set)| (name.to_owned(), replicas_info(name, set, is_alive)));
             info.collect()
         });
         Ok(BrokerReplicasInfo {
@@ -394,8 +401,8 @@ impl Consensus {
         })
     }
 
-    /// An old leader that is cut off from the others would show an old state.
-    async fn confirm_lead(&self) -> Result<(), Refusal> {
+    /// Confirms the leadership with a quorum, because a partitioned former leader would return stale state.
+    async fn confirm_leadership(&self) -> Result<(), Refusal> {
         let not_leader = |reason| Err(Refusal(response::CONTROLLER_NOT_LEADER, reason));
         let raft = match self.working_raft() {
             Ok(raft) => raft,
@@ -406,7 +413,7 @@ impl Consensus {
             Err(RaftError::APIError(error)) => {
                 let leader = match error {
                     CheckIsLeaderError::ForwardToLeader(to) => {
-                        to.leader_id.map(ServerId::of_member)
+                        to.leader_id.map(ServerId::from_raft_id)
                     }
                     CheckIsLeaderError::QuorumNotEnough(_) => None,
                 };
@@ -427,15 +434,19 @@ fn json(answer: &impl Serialize) -> Result<Vec<u8>, Refusal> {
     Ok(serde_json::to_vec(answer)?)
 }
 
-fn info(name: &str, set: &BrokerSet, is_there: impl Fn(&str, i64) -> bool) -> ReplicasInfo {
-    let members = set.members.iter().filter(|(id, _)| set.has(**id));
+fn replicas_info(
+    name: &str,
+    set: &BrokerSet,
+    is_alive: impl Fn(&str, i64) -> bool,
+) -> ReplicasInfo {
+    let members = set.members.iter().filter(|(id, _)| set.has_member(**id));
     let members = members.map(|(id, member)| ReplicaIdentity {
-        alive: is_there(name, *id),
+        alive: is_alive(name, *id),
         broker_address: member.addr.clone(),
         broker_id: *id,
         broker_name: name.to_owned(),
     });
-    let in_sync = |one: &ReplicaIdentity| set.in_sync.contains(&one.broker_id);
+    let in_sync = |replica: &ReplicaIdentity| set.in_sync.contains(&replica.broker_id);
     let (in_sync_replicas, not_in_sync_replicas) = members.partition(in_sync);
     ReplicasInfo {
         in_sync_replicas,

@@ -1,4 +1,5 @@
-//! Replicates the [catalogs](crate::catalog) with Raft.
+//! Replicates the [catalogs](crate::catalog) (the shared settings of clusters) with Raft: linearizable reads, writes,
+//! and compaction of the log by size.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -13,25 +14,27 @@ use openraft::{LogIdOptionExt, Raft};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::formation::{CHANGE_TIME, ROUND};
 use super::log::Content;
+use super::membership::{COMMIT_TIMEOUT, ROUND_INTERVAL};
 use super::network::{Hello, step};
 use super::payload::{AnyCommand, catalog_bytes, catalog_command};
 use super::peers::ServerId;
 use super::{Consensus, Types};
 use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
 
-/// For one confirmation of the lead. A request waits for two at most, and its sender for 3 s.
+/// Timeout for confirming the leadership once. A request waits for at most two confirmations, and its client times out
+/// after 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
-const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
+const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
 /// A snapshot is made when the commands since the last one are this large.
 const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
 /// Of the commands in a snapshot, this much stays in the log for name servers that lag a little.
 const KEPT_BYTES: usize = 512 << 10;
 
-/// The last attempt to confirm the lead. It serves all requests that arrived before it began.
-pub(super) struct Confirmation {
-    begun: Instant,
+/// The last attempt to confirm the leadership with a quorum. Its outcome is shared by all requests that arrived before
+/// it started.
+pub(super) struct LeadershipCheck {
+    started: Instant,
     outcome: Result<(), Refusal>,
 }
 
@@ -58,20 +61,20 @@ impl Hello {
 }
 
 impl Consensus {
-    /// Answers a request about a catalog, without taking a turn from votes and reports.
+    /// Answers a catalog request in a new task, without using the permits of Raft votes and broker heartbeats.
     pub(crate) fn serve_catalog(
         self: &Arc<Self>,
         request: Command,
         audit: Option<AuditedChange>,
         responder: Responder,
     ) {
-        let own = self.clone();
+        let consensus = self.clone();
         tokio::spawn(async move {
             let is_read = !catalog::is_change(request.code);
             let responder = if is_read { responder.held() } else { responder };
             let answer = tokio::select! {
-                answer = own.catalog_server.answer(&*own, &request) => answer,
-                () = own.stopped.cancelled(), if is_read => own.no_leader().to_answer(&request),
+                answer = consensus.catalog_server.answer(&*consensus, &request) => answer,
+                () = consensus.stopped.cancelled(), if is_read => consensus.no_leader().to_answer(&request),
                 _ = responder.connection().closed(), if is_read => return,
             };
             if let Some(audit) = audit {
@@ -99,7 +102,8 @@ impl Consensus {
         self.catalogs().borrow().clone()
     }
 
-    /// Asks the leader, and waits until this name server has the change. `false`: no catalog can hold the topic's order now.
+    /// Changes a topic's order configuration through the leader, and waits until the change is applied here. Returns
+    /// `false` if no catalog can store the configuration now.
     pub(crate) async fn change_order(
         &self,
         topic: &str,
@@ -111,13 +115,13 @@ impl Consensus {
                 .change_order(self, topic, change)
                 .await?
         } else {
-            let now = self.started_raft()?.metrics().borrow().clone();
-            let mut members = now.membership_config.nodes();
+            let metrics = self.started_raft()?.metrics().borrow().clone();
+            let mut members = metrics.membership_config.nodes();
             let (member, server) = members
-                .find(|(id, _)| Some(**id) == now.current_leader)
+                .find(|(id, _)| Some(**id) == metrics.current_leader)
                 .ok_or_else(|| self.no_leader())?;
             let peer = self.network.peer(*member, server);
-            peer.call(step::ORDER, &(topic, change), CHANGE_TIME)
+            peer.call(step::ORDER, &(topic, change), COMMIT_TIMEOUT)
                 .await
                 .map_err(Refusal::uncertain)?
         };
@@ -126,7 +130,7 @@ impl Consensus {
         };
         let mut catalogs = self.catalogs().subscribe();
         let applied = catalogs.wait_for(|catalogs| catalogs.sequence >= sequence);
-        timeout(CHANGE_TIME, applied)
+        timeout(COMMIT_TIMEOUT, applied)
             .await
             .map(|_| true)
             .map_err(Refusal::uncertain)
@@ -135,8 +139,8 @@ impl Consensus {
     /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.
     pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
         loop {
-            tokio::time::sleep(ROUND).await;
-            // These fail only if Raft has ended, which `take_part` reports.
+            tokio::time::sleep(ROUND_INTERVAL).await;
+            // The triggers fail only if Raft has stopped, which `run_raft` reports.
             if self.log.read(needs_snapshot) {
                 let _ = raft.trigger().snapshot().await;
             }
@@ -160,12 +164,12 @@ impl Consensus {
 
     async fn confirm_and_apply_log(&self) -> Result<(), Refusal> {
         let raft = self.started_raft()?;
-        // A follower that is syncing misses a heartbeat.
+        // Retry, because a follower that is busy with an fsync misses a heartbeat.
         while raft.ensure_linearizable().await.is_err() {
             if self.leader() != Some(self.id) {
                 return Err(self.no_leader());
             }
-            tokio::time::sleep(CONFIRM_PAUSE).await;
+            tokio::time::sleep(CONFIRM_BACKOFF).await;
         }
         // After a power cut a leader resumes its term, but may have forgotten how much of its log is committed.
         let last = self.log.read(Content::last).index();
@@ -184,14 +188,16 @@ impl CommandLog for Consensus {
 
     async fn catch_up(&self) -> Result<(), Refusal> {
         let arrived = Instant::now();
-        let mut last = self.confirmation.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| last.begun > arrived) {
+        let mut last = self.leadership_check.lock().await;
+        if let Some(last) = last.as_ref().filter(|last| last.started > arrived) {
             return last.outcome.clone();
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let outcome = timeout(CONFIRM_TIMEOUT, self.confirm_and_apply_log()).await;
         let outcome = outcome.unwrap_or_else(|_| Err(self.no_leader()));
-        last.insert(Confirmation { begun, outcome }).outcome.clone()
+        last.insert(LeadershipCheck { started, outcome })
+            .outcome
+            .clone()
     }
 
     async fn check_members(&self, needs_access_control: bool) -> Result<(), Refusal> {
@@ -202,7 +208,11 @@ impl CommandLog for Consensus {
             .membership_config
             .clone();
         let mut ids: BTreeSet<ServerId> = self.peers.ids().collect();
-        ids.extend(membership.nodes().map(|(id, _)| ServerId::of_member(*id)));
+        ids.extend(
+            membership
+                .nodes()
+                .map(|(id, _)| ServerId::from_raft_id(*id)),
+        );
         ids.remove(&self.id);
         for id in ids {
             let hello = self.network.hello(id).await.map_err(|error| {
@@ -218,14 +228,14 @@ impl CommandLog for Consensus {
         let writing = self
             .started_raft()?
             .client_write(AnyCommand::Catalog(command));
-        match timeout(CHANGE_TIME, writing).await {
+        match timeout(COMMIT_TIMEOUT, writing).await {
             Ok(Ok(written)) => written
                 .data
                 .map_err(|overtaken| Refusal::new(Reason::Busy, overtaken.to_string())),
-            // A later leader may have the command.
+            // A later leader may still commit the command.
             Ok(Err(_)) => Err(Refusal::uncertain(format!("{} has lost the lead", self.id))),
             Err(_) => Err(Refusal::uncertain(format!(
-                "no majority has stored it within {CHANGE_TIME:?}"
+                "no majority has stored it within {COMMIT_TIMEOUT:?}"
             ))),
         }
     }

@@ -1,5 +1,5 @@
-//! Chooses the master of a broker set. This is a pure function of the agreed state and the brokers' reports. The leader
-//! of the name servers calls it after each report.
+//! Chooses the master of a broker set (the brokers that replicate one log), as a pure function of the state committed
+//! in Raft and the brokers' heartbeats. The leading name server calls it after each heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +7,16 @@ use super::state::BrokerSet;
 
 /// A broker that was silent for longer counts as lost, ms (`controllerHeartBeatTimeoutMills` of RocketMQ 5.x is twice
 /// that).
-pub(crate) const SILENCE_MS: i64 = 5_000;
+pub(crate) const HEARTBEAT_TIMEOUT_MS: i64 = 5_000;
 
 /// A broker's last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Heartbeat {
     /// Time of arrival, on this name server's clock.
     pub(super) at_ms: i64,
-    /// The id of its store.
+    /// The id of the broker's store.
     pub(super) store: String,
-    /// The epoch in which it is master or follows one; 0 after its start.
+    /// The epoch in which the broker is master or follows one; 0 after a start.
     pub(super) epoch: i64,
     /// The newest epoch that its store has heard of.
     pub(super) newest_epoch: i64,
@@ -34,9 +34,9 @@ pub(super) struct Heartbeat {
     pub(super) could_not_write_ms: Option<i64>,
 }
 
-/// A broker that could not write is distrusted for this long, ms. A master that hands over starts again, and forgets
-/// its trouble until it meets it again: without this, brokers that cannot write would take turns.
-pub(super) const DISTRUST_MS: i64 = 30_000;
+/// For this long after reporting that it cannot write, a broker is avoided as master. A master that hands over restarts
+/// and forgets the error until it recurs, so brokers that cannot write would otherwise keep passing the role around.
+pub(super) const WRITE_FAILURE_PENALTY_MS: i64 = 30_000;
 
 impl Heartbeat {
     /// For the master of `set`: whether it has started again or stepped down.
@@ -46,21 +46,21 @@ impl Heartbeat {
 
     pub(super) fn can_write(&self) -> bool {
         self.could_not_write_ms
-            .is_none_or(|then| self.at_ms - then > DISTRUST_MS)
+            .is_none_or(|then| self.at_ms - then > WRITE_FAILURE_PENALTY_MS)
     }
 }
 
 /// Times on the clock of this name server, ms.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Times {
+pub(super) struct ElectionTimes {
     /// Now.
     pub(super) now: i64,
     /// When this name server began to receive reports.
-    pub(super) listening: i64,
+    pub(super) listening_since: i64,
     /// When it learned of the set's current epoch.
-    pub(super) elected: i64,
+    pub(super) elected_at: i64,
     /// How long a broker may be silent.
-    pub(super) silence: i64,
+    pub(super) heartbeat_timeout: i64,
 }
 
 /// The decision about a set's master.
@@ -74,19 +74,19 @@ pub(super) enum Decision {
         master: i64,
         /// The new in-sync set.
         in_sync: BTreeSet<i64>,
-        /// Whether acknowledged messages may be lost: an error for the log.
-        may_lose: bool,
+        /// Whether acknowledged messages may be lost, which is logged as an error.
+        may_lose_messages: bool,
     },
     /// There is no master until an administrator elects one, or a broker returns.
-    Nobody(Why),
+    NoCandidate(NoMasterReason),
 }
 
 /// Why no master can be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Why {
+pub(super) enum NoMasterReason {
     /// The first master of a set is brokerId 0.
     #[error("the first master of a broker set is the broker with brokerId=0, which is not there")]
-    NoFirst,
+    BrokerZeroMissing,
     /// Another broker of a new set has more messages.
     #[error(
         "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin broker elect`"
@@ -97,29 +97,33 @@ pub(super) enum Why {
         "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync set, or elect \
          another with `mqadmin broker elect`, and lose what only those have"
     )]
-    AllAway,
+    NoInSyncCandidate,
 }
 
-/// Decides for one set. `wanted`: the broker that an administrator prefers. `unclean`: a broker outside of the in-sync set may
-/// become master if nobody else can (`enableElectUncleanMaster`).
+/// Decides the master of one set. `preferred` is the broker that an administrator has asked for. With `unclean`
+/// (`enableElectUncleanMaster`), a broker outside the in-sync set may become master if no other can.
 pub(super) fn decide(
     set: &BrokerSet,
-    heard: &BTreeMap<i64, &Heartbeat>,
-    times: Times,
-    (wanted, unclean): (Option<i64>, bool),
+    heartbeats: &BTreeMap<i64, &Heartbeat>,
+    times: ElectionTimes,
+    (preferred, unclean): (Option<i64>, bool),
 ) -> Decision {
-    let is_member = |id: &i64, heard: &Heartbeat| {
+    let is_member = |id: &i64, heartbeat: &Heartbeat| {
         let member = set.members.get(id);
-        member.is_some_and(|member| member.store == heard.store)
+        member.is_some_and(|member| member.store == heartbeat.store)
     };
-    let known = heard.iter().filter(|(id, heard)| is_member(id, heard));
-    let known: BTreeMap<i64, &Heartbeat> = known.map(|(id, heard)| (*id, *heard)).collect();
-    let mut there = known.clone();
-    there.retain(|_, heard| times.now - heard.at_ms <= times.silence && !heard.leaving);
-    let others_had_time = times.now - times.listening > times.silence;
+    let known = heartbeats
+        .iter()
+        .filter(|(id, heartbeat)| is_member(id, heartbeat));
+    let known: BTreeMap<i64, &Heartbeat> = known.map(|(id, heartbeat)| (*id, *heartbeat)).collect();
+    let mut alive = known.clone();
+    alive.retain(|_, heartbeat| {
+        times.now - heartbeat.at_ms <= times.heartbeat_timeout && !heartbeat.leaving
+    });
+    let is_warmed_up = times.now - times.listening_since > times.heartbeat_timeout;
     if set.epoch == 0 {
-        return if others_had_time {
-            first(&there)
+        return if is_warmed_up {
+            elect_first(&alive)
         } else {
             Decision::Wait
         };
@@ -127,122 +131,138 @@ pub(super) fn decide(
     // A master that is alive but did not assume its role in time. Its disk may be failing.
     let mut failed = None;
     if let Some(master) = set.master {
-        let is_current = there
+        let is_current = alive
             .get(&master)
-            .is_some_and(|heard| heard.epoch == set.epoch);
-        // It has started again, or is about to stop.
+            .is_some_and(|heartbeat| heartbeat.epoch == set.epoch);
+        // The master has restarted, or is about to stop.
         let gives_up = known
             .get(&master)
-            .is_some_and(|heard| heard.leaving || heard.has_lost_role(set));
-        let had_time = others_had_time && times.now - times.elected > times.silence;
-        if is_current || !(gives_up || had_time) {
+            .is_some_and(|heartbeat| heartbeat.leaving || heartbeat.has_lost_role(set));
+        let has_timed_out = is_warmed_up && times.now - times.elected_at > times.heartbeat_timeout;
+        if is_current || !(gives_up || has_timed_out) {
             return Decision::Wait;
         }
-        failed = (!gives_up && there.contains_key(&master)).then_some(master);
-    } else if !others_had_time {
+        failed = (!gives_up && alive.contains_key(&master)).then_some(master);
+    } else if !is_warmed_up {
         return Decision::Wait;
     }
-    if let Some(wanted) = wanted {
-        let heard = there.get(&wanted);
-        if heard.is_some_and(|heard| heard.intact && heard.electable)
-            && set.in_sync.contains(&wanted)
+    if let Some(preferred) = preferred {
+        let heartbeat = alive.get(&preferred);
+        if heartbeat.is_some_and(|heartbeat| heartbeat.intact && heartbeat.electable)
+            && set.in_sync.contains(&preferred)
         {
-            let others = there
+            let others = alive
                 .iter()
-                .filter(|(id, heard)| heard.intact && set.in_sync.contains(id));
+                .filter(|(id, heartbeat)| heartbeat.intact && set.in_sync.contains(id));
             return Decision::Elect {
-                master: wanted,
+                master: preferred,
                 in_sync: others.map(|(id, _)| *id).collect(),
-                may_lose: false,
+                may_lose_messages: false,
             };
         }
     }
-    match next(set, &there, failed) {
-        Decision::Nobody(_) if unclean && !there.is_empty() => {
-            let all: Vec<_> = there.into_iter().collect();
-            best(set, &all, failed).map_or(Decision::Nobody(Why::AllAway), at_a_loss)
+    match elect_successor(set, &alive, failed) {
+        Decision::NoCandidate(_) if unclean && !alive.is_empty() => {
+            let all: Vec<_> = alive.into_iter().collect();
+            best_candidate(set, &all, failed).map_or(
+                Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
+                elect_unclean,
+            )
         }
         decision => decision,
     }
 }
 
 /// Elects the first master of a set.
-pub(super) fn first(there: &BTreeMap<i64, &Heartbeat>) -> Decision {
-    let Some(zero) = there.get(&0).filter(|zero| zero.electable) else {
-        return Decision::Nobody(Why::NoFirst);
+pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
+    let Some(zero) = alive.get(&0).filter(|zero| zero.electable) else {
+        return Decision::NoCandidate(NoMasterReason::BrokerZeroMissing);
     };
-    match there.iter().find(|(_, heard)| log(heard) > log(zero)) {
-        Some((id, _)) => Decision::Nobody(Why::LongerLog(*id)),
+    match alive
+        .iter()
+        .find(|(_, heartbeat)| log_position(heartbeat) > log_position(zero))
+    {
+        Some((id, _)) => Decision::NoCandidate(NoMasterReason::LongerLog(*id)),
         None => Decision::Elect {
             master: 0,
             in_sync: BTreeSet::from([0]),
-            may_lose: false,
+            may_lose_messages: false,
         },
     }
 }
 
 /// Elects the successor of a master.
-pub(super) fn next(
+pub(super) fn elect_successor(
     set: &BrokerSet,
-    there: &BTreeMap<i64, &Heartbeat>,
+    alive: &BTreeMap<i64, &Heartbeat>,
     failed: Option<i64>,
 ) -> Decision {
     let in_sync: Vec<(i64, &Heartbeat)> = set
         .in_sync
         .iter()
-        .filter_map(|id| Some((*id, *there.get(id)?)))
+        .filter_map(|id| Some((*id, *alive.get(id)?)))
         .collect();
-    let intact = in_sync.iter().copied().filter(|(_, heard)| heard.intact);
+    let intact = in_sync
+        .iter()
+        .copied()
+        .filter(|(_, heartbeat)| heartbeat.intact);
     let intact: Vec<_> = intact.collect();
-    let writing = intact.iter().copied();
-    let writing = writing.filter(|(id, heard)| heard.can_write() && failed != Some(*id));
-    let writing: Vec<_> = writing.collect();
-    match best(set, &writing, failed).or_else(|| best(set, &intact, failed)) {
+    let writable = intact.iter().copied();
+    let writable = writable.filter(|(id, heartbeat)| heartbeat.can_write() && failed != Some(*id));
+    let writable: Vec<_> = writable.collect();
+    match best_candidate(set, &writable, failed).or_else(|| best_candidate(set, &intact, failed)) {
         Some(master) => Decision::Elect {
             master,
             in_sync: intact.iter().map(|(id, _)| *id).collect(),
-            may_lose: false,
+            may_lose_messages: false,
         },
         None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
-            let Some(last) = best(set, &in_sync, failed) else {
-                return Decision::Nobody(Why::AllAway);
+            let Some(last) = best_candidate(set, &in_sync, failed) else {
+                return Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
             };
-            // A broker that has left the in-sync set, for example by handing over, may still have what these have lost.
-            let has_more = |(id, heard): &(i64, &Heartbeat)| {
+            // A broker that has left the in-sync set, for example by handing over, may still have messages that the
+            // in-sync brokers have lost.
+            let has_more = |(id, heartbeat): &(i64, &Heartbeat)| {
                 !set.in_sync.contains(id)
-                    && heard.log_epoch <= set.epoch
-                    && log(heard) > log(there[&last])
+                    && heartbeat.log_epoch <= set.epoch
+                    && log_position(heartbeat) > log_position(alive[&last])
             };
-            let others = there.iter().map(|(id, heard)| (*id, *heard));
+            let others = alive.iter().map(|(id, heartbeat)| (*id, *heartbeat));
             let others: Vec<_> = others.filter(has_more).collect();
-            at_a_loss(best(set, &others, failed).unwrap_or(last))
+            elect_unclean(best_candidate(set, &others, failed).unwrap_or(last))
         }
-        None => Decision::Nobody(Why::AllAway),
+        None => Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
     }
 }
 
 /// An unclean election, which may lose acknowledged messages.
-fn at_a_loss(master: i64) -> Decision {
+fn elect_unclean(master: i64) -> Decision {
     Decision::Elect {
         master,
         in_sync: BTreeSet::from([master]),
-        may_lose: true,
+        may_lose_messages: true,
     }
 }
 
 /// The electable broker with the most complete log; `failed` only if there is no other.
-fn best(set: &BrokerSet, candidates: &[(i64, &Heartbeat)], failed: Option<i64>) -> Option<i64> {
+fn best_candidate(
+    set: &BrokerSet,
+    candidates: &[(i64, &Heartbeat)],
+    failed: Option<i64>,
+) -> Option<i64> {
     // On a tie, avoid the old master: it may be about to stop.
-    let key = |(id, heard): &&(i64, &Heartbeat)| {
+    let key = |(id, heartbeat): &&(i64, &Heartbeat)| {
         let is_other = set.master != Some(*id);
-        (failed != Some(*id), log(heard), is_other, -id)
+        (failed != Some(*id), log_position(heartbeat), is_other, -id)
     };
-    let electable = candidates.iter().filter(|(_, heard)| heard.electable);
+    let electable = candidates
+        .iter()
+        .filter(|(_, heartbeat)| heartbeat.electable);
     electable.max_by_key(key).map(|(id, _)| *id)
 }
 
-fn log(heard: &Heartbeat) -> (i64, i64) {
-    (heard.log_epoch, heard.log_end)
+fn log_position(heartbeat: &Heartbeat) -> (i64, i64) {
+    (heartbeat.log_epoch, heartbeat.log_end)
 }
 
 #[cfg(test)]
@@ -253,14 +273,14 @@ mod tests {
     use super::*;
 
     /// Long after start and election.
-    const LATER: Times = Times {
+    const LATER: ElectionTimes = ElectionTimes {
         now: 60_000,
-        listening: 0,
-        elected: 1_000,
-        silence: SILENCE_MS,
+        listening_since: 0,
+        elected_at: 1_000,
+        heartbeat_timeout: HEARTBEAT_TIMEOUT_MS,
     };
 
-    fn heard(log_end: i64) -> Heartbeat {
+    fn heartbeat(log_end: i64) -> Heartbeat {
         Heartbeat {
             at_ms: LATER.now - 900,
             store: "s".into(),
@@ -290,8 +310,8 @@ mod tests {
         }
     }
 
-    fn ask(set: &BrokerSet, all: &BTreeMap<i64, Heartbeat>, times: Times) -> Decision {
-        let all = all.iter().map(|(id, heard)| (*id, heard)).collect();
+    fn ask(set: &BrokerSet, all: &BTreeMap<i64, Heartbeat>, times: ElectionTimes) -> Decision {
+        let all = all.iter().map(|(id, heartbeat)| (*id, heartbeat)).collect();
         decide(set, &all, times, (None, false))
     }
 
@@ -299,7 +319,7 @@ mod tests {
         Decision::Elect {
             master,
             in_sync: in_sync.iter().copied().collect(),
-            may_lose: false,
+            may_lose_messages: false,
         }
     }
 
@@ -310,37 +330,37 @@ mod tests {
             master: None,
             ..set(&[])
         };
-        let mut all = BTreeMap::from([(1, heard(10))]);
-        let nobody = Decision::Nobody(Why::NoFirst);
+        let mut all = BTreeMap::from([(1, heartbeat(10))]);
+        let nobody = Decision::NoCandidate(NoMasterReason::BrokerZeroMissing);
         assert_eq!(ask(&new, &all, LATER), nobody);
-        all.insert(0, heard(10));
+        all.insert(0, heartbeat(10));
         assert_eq!(ask(&new, &all, LATER), elect(0, &[0]));
-        let early = Times {
-            listening: LATER.now - SILENCE_MS,
+        let early = ElectionTimes {
+            listening_since: LATER.now - HEARTBEAT_TIMEOUT_MS,
             ..LATER
         };
         assert_eq!(ask(&new, &all, early), Decision::Wait);
-        all.insert(2, heard(11));
-        let nobody = Decision::Nobody(Why::LongerLog(2));
+        all.insert(2, heartbeat(11));
+        let nobody = Decision::NoCandidate(NoMasterReason::LongerLog(2));
         assert_eq!(ask(&new, &all, LATER), nobody);
     }
 
     #[test]
     fn a_silent_master_is_replaced_after_its_time_and_one_that_started_again_at_once() {
-        let mut all = BTreeMap::from([(1, heard(10)), (2, heard(12)), (3, heard(99))]);
+        let mut all = BTreeMap::from([(1, heartbeat(10)), (2, heartbeat(12)), (3, heartbeat(99))]);
         let set = set(&[0, 1, 2]);
         assert_eq!(ask(&set, &all, LATER), elect(2, &[1, 2]));
-        let just_elected = Times {
-            elected: LATER.now - SILENCE_MS,
+        let just_elected = ElectionTimes {
+            elected_at: LATER.now - HEARTBEAT_TIMEOUT_MS,
             ..LATER
         };
         assert_eq!(ask(&set, &all, just_elected), Decision::Wait);
-        let mut again = heard(12);
+        let mut again = heartbeat(12);
         again.epoch = 0;
         all.insert(0, again);
         // It may be about to stop: the other one with as many messages takes over.
         assert_eq!(ask(&set, &all, just_elected), elect(2, &[0, 1, 2]));
-        all.insert(0, heard(5));
+        all.insert(0, heartbeat(5));
         assert_eq!(ask(&set, &all, LATER), Decision::Wait);
     }
 
@@ -349,9 +369,9 @@ mod tests {
         let stuck = Heartbeat {
             epoch: 6,
             newest_epoch: 6,
-            ..heard(99)
+            ..heartbeat(99)
         };
-        let mut all = BTreeMap::from([(0, stuck), (1, heard(10))]);
+        let mut all = BTreeMap::from([(0, stuck), (1, heartbeat(10))]);
         assert_eq!(ask(&set(&[0, 1]), &all, LATER), elect(1, &[0, 1]));
         all.remove(&1);
         assert_eq!(ask(&set(&[0, 1]), &all, LATER), elect(0, &[0]));
@@ -361,18 +381,18 @@ mod tests {
     fn brokers_that_lost_their_page_cache_are_elected_only_if_all_are_there() {
         let lost = |log_end| Heartbeat {
             intact: false,
-            ..heard(log_end)
+            ..heartbeat(log_end)
         };
         let mut all = BTreeMap::from([(1, lost(10)), (2, lost(12))]);
-        let nobody = Decision::Nobody(Why::AllAway);
+        let nobody = Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), nobody);
         let last = Decision::Elect {
             master: 2,
             in_sync: BTreeSet::from([2]),
-            may_lose: true,
+            may_lose_messages: true,
         };
         assert_eq!(ask(&set(&[1, 2]), &all, LATER), last);
-        all.insert(1, heard(1));
+        all.insert(1, heartbeat(1));
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), elect(1, &[1]));
     }
 
@@ -380,36 +400,36 @@ mod tests {
     fn when_all_in_sync_lost_their_page_cache_a_broker_with_more_is_elected() {
         let lost = Heartbeat {
             intact: false,
-            ..heard(10)
+            ..heartbeat(10)
         };
-        let mut all = BTreeMap::from([(1, lost), (2, heard(10))]);
-        assert_eq!(ask(&set(&[1]), &all, LATER), at_a_loss(1));
-        all.insert(2, heard(11));
-        assert_eq!(ask(&set(&[1]), &all, LATER), at_a_loss(2));
+        let mut all = BTreeMap::from([(1, lost), (2, heartbeat(10))]);
+        assert_eq!(ask(&set(&[1]), &all, LATER), elect_unclean(1));
+        all.insert(2, heartbeat(11));
+        assert_eq!(ask(&set(&[1]), &all, LATER), elect_unclean(2));
     }
 
     #[test]
     fn an_unelectable_broker_never_becomes_master_but_stays_in_sync() {
         let slave = Heartbeat {
             electable: false,
-            ..heard(12)
+            ..heartbeat(12)
         };
-        let mut all = BTreeMap::from([(1, heard(10)), (2, slave.clone())]);
+        let mut all = BTreeMap::from([(1, heartbeat(10)), (2, slave.clone())]);
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), elect(1, &[1, 2]));
         all.remove(&1);
-        let nobody = Decision::Nobody(Why::AllAway);
+        let nobody = Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), nobody);
     }
 
     #[test]
     fn with_unclean_elections_any_broker_takes_over_before_there_is_none() {
-        let (set, heard) = (set(&[0]), heard(10));
-        let all = BTreeMap::from([(1, &heard)]);
+        let (set, heartbeat) = (set(&[0]), heartbeat(10));
+        let all = BTreeMap::from([(1, &heartbeat)]);
         assert_eq!(
             decide(&set, &all, LATER, (None, false)),
-            Decision::Nobody(Why::AllAway)
+            Decision::NoCandidate(NoMasterReason::NoInSyncCandidate)
         );
-        assert_eq!(decide(&set, &all, LATER, (None, true)), at_a_loss(1));
+        assert_eq!(decide(&set, &all, LATER, (None, true)), elect_unclean(1));
     }
 
     fn any_heard() -> impl Strategy<Value = Heartbeat> {
@@ -437,33 +457,33 @@ mod tests {
             all in prop::collection::btree_map(0..5_i64, any_heard(), 0..5),
             in_sync in prop::collection::btree_set(0..4_i64, 1..4),
             master in prop::option::of(0..4_i64),
-            listening in 0..60_000_i64,
-            elected in 0..60_000_i64,
+            listening_since in 0..60_000_i64,
+            elected_at in 0..60_000_i64,
         ) {
             let mut set = set(&in_sync.iter().copied().collect::<Vec<_>>());
             set.master = master.filter(|master| in_sync.contains(master));
-            let times = Times { listening, elected, ..LATER };
-            let is_there = |id: &i64| all.get(id).is_some_and(|heard| {
-                heard.store == "s" && !heard.leaving && LATER.now - heard.at_ms <= SILENCE_MS
+            let times = ElectionTimes { listening_since, elected_at, ..LATER };
+            let is_there = |id: &i64| all.get(id).is_some_and(|heartbeat| {
+                heartbeat.store == "s" && !heartbeat.leaving && LATER.now - heartbeat.at_ms <= HEARTBEAT_TIMEOUT_MS
             });
-            let there: Vec<i64> = in_sync.iter().copied().filter(is_there).collect();
-            let intact = there.iter().any(|id| all[id].intact);
+            let alive: Vec<i64> = in_sync.iter().copied().filter(is_there).collect();
+            let intact = alive.iter().any(|id| all[id].intact);
             match ask(&set, &all, times) {
-                Decision::Elect { master, in_sync: new, may_lose } => {
+                Decision::Elect { master, in_sync: new, may_lose_messages } => {
                     prop_assert!(new.contains(&master) && new.iter().all(is_there));
-                    prop_assert!(may_lose || new.is_subset(&in_sync));
-                    prop_assert_eq!(may_lose, !intact);
-                    prop_assert!(!may_lose || there.len() == in_sync.len());
+                    prop_assert!(may_lose_messages || new.is_subset(&in_sync));
+                    prop_assert_eq!(may_lose_messages, !intact);
+                    prop_assert!(!may_lose_messages || alive.len() == in_sync.len());
                     // A master that did not take its place is passed over, whatever it has.
-                    let more = |id: &i64| set.master != Some(*id) && log(&all[id]) > log(&all[&master]);
-                    prop_assert!(!there.iter().any(|id| more(id) && (all[id].intact || may_lose)));
+                    let more = |id: &i64| set.master != Some(*id) && log_position(&all[id]) > log_position(&all[&master]);
+                    prop_assert!(!alive.iter().any(|id| more(id) && (all[id].intact || may_lose_messages)));
                     let old = set.master.filter(is_there);
                     prop_assert!(old.is_none_or(|old| all[&old].epoch != set.epoch), "a healthy master");
                 }
-                Decision::Nobody(_) => prop_assert!(!intact && there.len() < in_sync.len()),
+                Decision::NoCandidate(_) => prop_assert!(!intact && alive.len() < in_sync.len()),
                 Decision::Wait => {
                     let healthy = set.master.is_some_and(|old| is_there(&old) && all[&old].epoch == set.epoch);
-                    let early = LATER.now - listening.max(elected) <= SILENCE_MS;
+                    let early = LATER.now - listening_since.max(elected_at) <= HEARTBEAT_TIMEOUT_MS;
                     prop_assert!(healthy || early);
                 }
             }

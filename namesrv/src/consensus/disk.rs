@@ -1,4 +1,4 @@
-//! The folder in which a name server keeps its log, as a trait, so that tests can cut its power.
+//! File system access for a name server's Raft log, behind traits so that tests can simulate a power failure.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -11,16 +11,16 @@ pub(super) trait Folder: Debug + Send + Sync {
     /// Opens a file for reading and writing; makes it if it is missing.
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
 
-    /// Makes a file that only its owner can read, in the place of any other with this name.
+    /// Creates a file that only its owner can read, replacing any file of that name.
     fn create_private(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
 
     /// Renames a file, replacing the target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Makes the names of files durable.
+    /// Fsyncs the folder, which makes creations and renames durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Lets another user have the folder.
+    /// Releases the folder's lock.
     fn unlock(&self) {}
 }
 
@@ -33,7 +33,7 @@ pub(super) trait LogFile: Debug + Send + Sync {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Truncates the file.
-    fn cut(&self, len: u64) -> io::Result<()>;
+    fn truncate(&self, len: u64) -> io::Result<()>;
 
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
@@ -110,7 +110,7 @@ impl LogFile for File {
         self.write_all_at(bytes, offset)
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
+    fn truncate(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
 

@@ -1,4 +1,4 @@
-//! A broker set and its reports, for tests.
+//! Test fixtures for master elections: a broker set (a master and two slaves) and its heartbeats.
 
 use minimq_protocol::header::ReportMemberRequest;
 

@@ -1,23 +1,23 @@
-//! A name server whose log is of another Raft group than that of its peers stops.
+//! Stops a name server whose Raft log belongs to a different group than its peers' logs, to prevent a split brain.
 //!
-//! A name server that was once started alone leads a group of its own, which would elect masters beside the real group. By its own
-//! log it cannot be told from a lone name server that grows to three, so it asks its peers. Until they answer, it takes on no broker
-//! that has its epochs from elsewhere.
+//! A name server that was once started alone leads its own group, which would elect broker masters in competition with
+//! the real group. Its log looks like that of a single name server being expanded to three, so it asks its peers. Until
+//! they answer, it admits no broker whose epochs come from another group.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::ReportMemberRequest;
 
-use super::formation::ROUND;
+use super::membership::ROUND_INTERVAL;
 use super::peers::ServerId;
-use super::{Consensus, Ending, Server};
+use super::{Consensus, Ending, ServerIdentity};
 
 /// The members of a group, by their ids in Raft.
-type Members = BTreeMap<u64, Server>;
+type Members = BTreeMap<u64, ServerIdentity>;
 
 impl Consensus {
-    /// Whether this name server's group has no majority of its peers, or of the `listed` name servers that a broker knows. The others
-    /// may then form another group.
+    /// Whether this name server's group is at most half of its configured peers, or of the `listed` name servers that a
+    /// broker knows. The rest may then form another group.
     pub(super) fn is_minority_of(&self, listed: usize) -> bool {
         let all = listed.max(self.peers.ids().count());
         (1..=all / 2).contains(&self.voter_count())
@@ -26,33 +26,36 @@ impl Consensus {
     /// 0 until the group has formed, which is a moment after Raft has started.
     pub(super) fn voter_count(&self) -> usize {
         self.raft.get().map_or(0, |raft| {
-            let known = raft.metrics().borrow().membership_config.clone();
-            known.voter_ids().count()
+            let membership = raft.metrics().borrow().membership_config.clone();
+            membership.voter_ids().count()
         })
     }
 
-    /// Whether a store that is no member here knew epochs before this name server heard of it.
+    /// For a broker that is not a committed member: whether its store had seen an election before its first heartbeat
+    /// to this name server.
     pub(super) fn may_be_of_other_group(&self, report: &ReportMemberRequest<'_>) -> bool {
         let brokers = self.brokers.lock();
         let set = brokers.sets.get(report.broker_name);
-        let heard = set.and_then(|set| set.get(&report.broker_id));
-        report.newest_epoch > 0 && heard.is_none_or(|heard| heard.member.store != report.store_id)
+        let broker = set.and_then(|set| set.get(&report.broker_id));
+        report.newest_epoch > 0
+            && broker.is_none_or(|broker| broker.member.store != report.store_id)
     }
 
-    /// A peer whose group takes precedence over this name server's. A group that has a majority and a leader asks nobody.
-    pub(super) async fn find_rival(&self) -> Option<ServerId> {
+    /// Finds a peer whose group takes precedence over this name server's. The check is skipped if this group has a
+    /// majority and a leader.
+    pub(super) async fn find_superseding_peer(&self) -> Option<ServerId> {
         let peer_count = self.peers.ids().count();
         if !self.is_minority_of(peer_count) && self.leader().is_some() {
             return None;
         }
-        let own = self.hello().into_group(self.id)?;
-        rival(&own, &self.ask_for_groups().await, peer_count)
+        let local_group = self.hello().into_group(self.id)?;
+        superseding_peer(&local_group, &self.ask_for_groups().await, peer_count)
     }
 
-    /// Returns when there is such a peer.
+    /// Polls until a peer's group takes precedence, and returns the reason to stop.
     pub(super) async fn end_if_foreign(&self) -> Ending {
         loop {
-            if let Some(peer) = self.find_rival().await {
+            if let Some(peer) = self.find_superseding_peer().await {
                 return Ending::Failed(format!(
                     "name server {} stops, because its Raft log is of another group than that of {peer}. It was once started alone \
                      or with other peers, or has the folder of another cluster. Move its controllerStorePath away, or on a node the \
@@ -60,7 +63,7 @@ impl Consensus {
                     self.id
                 ));
             }
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(ROUND_INTERVAL).await;
         }
     }
 
@@ -76,17 +79,22 @@ impl Consensus {
     }
 }
 
-/// A peer whose group shares no member with `own`, and is larger or has a majority of all `peer_count` name servers.
-fn rival(
-    own: &Members,
+/// A peer whose group shares no member with `local_group`, and is larger or has a majority of all `peer_count` name
+/// servers.
+fn superseding_peer(
+    local_group: &Members,
     groups: &BTreeMap<ServerId, Members>,
     peer_count: usize,
 ) -> Option<ServerId> {
-    let is_foreign = |group: &Members| group.iter().all(|(id, server)| own.get(id) != Some(server));
+    let is_foreign = |group: &Members| {
+        group
+            .iter()
+            .all(|(id, server)| local_group.get(id) != Some(server))
+    };
     let mut foreign = groups.iter().filter(|(_, group)| is_foreign(group));
     let are_majority = foreign.clone().count() > peer_count / 2;
-    let rival = foreign.find(|(_, group)| are_majority || group.len() > own.len());
-    rival.map(|(id, _)| *id)
+    let peer = foreign.find(|(_, group)| are_majority || group.len() > local_group.len());
+    peer.map(|(id, _)| *id)
 }
 
 #[cfg(test)]
@@ -94,13 +102,13 @@ mod tests {
     use super::*;
 
     fn group(size: u64) -> Members {
-        (0..size).map(|id| (id, Server::new())).collect()
+        (0..size).map(|id| (id, ServerIdentity::new())).collect()
     }
 
-    fn rival_among(own: &Members, others: &[&Members]) -> Option<ServerId> {
+    fn rival_among(local_group: &Members, others: &[&Members]) -> Option<ServerId> {
         let groups = (1..).zip(others);
         let groups = groups.map(|(id, group)| (ServerId(id), Members::clone(group)));
-        rival(own, &groups.collect(), 3)
+        superseding_peer(local_group, &groups.collect(), 3)
     }
 
     #[test]

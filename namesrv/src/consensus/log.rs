@@ -1,12 +1,12 @@
-//! A name server's durable state: its vote, the log of commands and the last snapshot. Records are appended to one
-//! file, `log`, and synced; the content is also kept in memory. The file is compacted when it reaches twice the size of
-//! its content.
+//! A name server's durable Raft state: its vote, the log of commands and the last snapshot. Records are appended to one
+//! file, `log`, and fsynced; the content is also kept in memory. The file is compacted when it reaches twice the size
+//! of its content.
 //!
 //! A record: 4 bytes [`MAGIC`], length of the JSON (4), how much of the file was synced when it was written (8), CRC-32
 //! of both numbers and the JSON (4), the JSON. Numbers are big-endian.
 //!
-//! After a power cut the file may end with torn records that were never synced: they are cut off. Damage before
-//! something that was synced voids the whole log: a name server that forgot its vote could elect two leaders.
+//! After a power failure the file may end with torn records that were never synced: they are truncated. Corruption in
+//! the synced part invalidates the whole log, because a name server that forgot its vote could elect two leaders.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,58 +19,58 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Folder, LogFile};
-use super::payload::{Agreed, catalog_command};
+use super::disk_space::{DiskSpace, FileState};
+use super::payload::{CommittedState, catalog_command};
 use super::peers::ServerId;
-use super::room::{FileState, Room};
-use super::{Server, Types};
+use super::{ServerIdentity, Types};
 
-const NAME: &str = "log";
+const FILE_NAME: &str = "log";
 const NEXT_NAME: &str = "log.next";
 const CORRUPT_NAME: &str = "log.corrupt";
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: [u8; 4] = *b"mqRL";
-const HEAD_LEN: usize = 20;
-/// A file below this length is not replaced. Tests replace theirs often.
-const SPARE: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
+const HEADER_LEN: usize = 20;
+/// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
+const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 /// A record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record, which names the log's owner.
-    Owner(u64, Server),
+    Owner(u64, ServerIdentity),
     /// The vote changes.
     Vote(Vote<u64>),
     /// The log grows.
     Entry(Entry<Types>),
-    /// The log is cut from this index on.
+    /// Entries from this index on are removed.
     Truncate(u64),
     /// The log begins after this entry.
     Purge(LogId<u64>),
     /// The log is committed up to this entry.
     Committed(Option<LogId<u64>>),
     /// The state after an entry.
-    Snapshot(SnapshotMeta<u64, Server>, Agreed),
+    Snapshot(SnapshotMeta<u64, ServerIdentity>, CommittedState),
 }
 
 impl Record {
     fn has_catalog(&self) -> bool {
         match self {
             Self::Entry(entry) => catalog_command(entry).is_some(),
-            Self::Snapshot(_, agreed) => agreed.catalogs.is_used(),
+            Self::Snapshot(_, state) => state.catalogs.is_used(),
             _ => false,
         }
     }
 }
 
-/// All records together.
+/// The state that results from replaying all records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
-    pub(super) owner: Option<(u64, Server)>,
+    pub(super) owner: Option<(u64, ServerIdentity)>,
     pub(super) vote: Option<Vote<u64>>,
     pub(super) entries: BTreeMap<u64, Entry<Types>>,
     pub(super) purged: Option<LogId<u64>>,
     pub(super) committed: Option<LogId<u64>>,
-    pub(super) snapshot: Option<(SnapshotMeta<u64, Server>, Agreed)>,
+    pub(super) snapshot: Option<(SnapshotMeta<u64, ServerIdentity>, CommittedState)>,
 }
 
 impl Content {
@@ -89,7 +89,7 @@ impl Content {
             Record::Committed(to) => self.committed = to,
             // The leader's snapshot may overtake one that was being built here.
             Record::Snapshot(meta, _) if meta.last_log_id < self.snapshot_end() => {}
-            Record::Snapshot(meta, agreed) => self.snapshot = Some((meta, agreed)),
+            Record::Snapshot(meta, state) => self.snapshot = Some((meta, state)),
         }
     }
 
@@ -104,20 +104,20 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
-    /// Whether anything in it is about the catalog of brokers that check access.
+    /// Whether the log or snapshot holds a catalog (cluster settings) of brokers that use access control.
     pub(super) fn needs_access_control(&self) -> bool {
         let mut commands = self.entries.values().filter_map(catalog_command);
         self.snapshot
             .as_ref()
-            .is_some_and(|(_, agreed)| agreed.catalogs.needs_access_control)
+            .is_some_and(|(_, state)| state.catalogs.needs_access_control)
             || commands.any(|command| command.needs_access_control)
     }
 
-    /// Whether anything in it is about a catalog.
+    /// Whether the log or snapshot holds any catalog data.
     pub(super) fn has_catalog(&self) -> bool {
         self.snapshot
             .as_ref()
-            .is_some_and(|(_, agreed)| agreed.catalogs.is_used())
+            .is_some_and(|(_, state)| state.catalogs.is_used())
             || self
                 .entries
                 .values()
@@ -131,7 +131,7 @@ impl Content {
             .clone()
             .map(|(id, server)| Record::Owner(id, server));
         let snapshot = self.snapshot.clone();
-        let snapshot = snapshot.map(|(meta, agreed)| Record::Snapshot(meta, agreed));
+        let snapshot = snapshot.map(|(meta, state)| Record::Snapshot(meta, state));
         let mut records: Vec<Record> = owner.into_iter().chain(snapshot).collect();
         records.extend(self.vote.map(Record::Vote));
         records.extend(self.purged.map(Record::Purge));
@@ -177,17 +177,17 @@ pub enum LogError {
     /// Something that was synced cannot be read.
     #[error(
         "{} is damaged at byte {at}, and this name server has no peer to copy it from. Check the disk. Move the file away to start without its content, and then rebuild a catalog from the brokers' copies with `mqadmin cluster init`",
-        path.join(NAME).display()
+        path.join(FILE_NAME).display()
     )]
     Damaged {
         /// The folder.
         path: PathBuf,
-        /// Where the damage begins.
+        /// The offset at which the corruption starts.
         at: usize,
     },
 }
 
-/// What becomes of a log in which something that was synced cannot be read.
+/// What to do if the synced part of the log is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfCorrupt {
     /// There is no other copy, so only an operator may give it up.
@@ -204,7 +204,7 @@ pub(super) struct Log {
     sync_time: Mutex<Duration>,
     /// When the last write began.
     write_start: Mutex<Instant>,
-    pub(super) room: Room,
+    pub(super) disk_space: DiskSpace,
 }
 
 #[derive(Debug)]
@@ -213,8 +213,8 @@ struct Writer {
     file: Box<dyn LogFile>,
     end: u64,
     synced: u64,
-    /// At this length the file is replaced.
-    limit: u64,
+    /// The file is compacted when it exceeds this length.
+    compaction_threshold: u64,
     /// Whether only its owner can read the file. Catalogs hold passwords.
     is_private: bool,
     /// After a failed write or sync, the content on disk is unknown.
@@ -233,7 +233,7 @@ impl Log {
             path: path.clone(),
             source,
         };
-        let file = folder.open(NAME).map_err(io_error)?;
+        let file = folder.open(FILE_NAME).map_err(io_error)?;
         let bytes = file.read().map_err(io_error)?;
         let (mut content, end) = match read(&bytes) {
             Ok(read) => read,
@@ -242,14 +242,14 @@ impl Log {
                 let Some(member) = member.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
                 };
-                folder.rename(NAME, CORRUPT_NAME).map_err(io_error)?;
+                folder.rename(FILE_NAME, CORRUPT_NAME).map_err(io_error)?;
                 tracing::error!(
                     "the Raft log is corrupt at byte {at}, and is kept as {}. This name server copies the log from the others as a new \
                      member. Check the disk",
                     path.join(CORRUPT_NAME).display()
                 );
                 let mut content = Content::default();
-                content.apply(Record::Owner(member, Server::new()));
+                content.apply(Record::Owner(member, ServerIdentity::new()));
                 (content, 0)
             }
         };
@@ -258,23 +258,23 @@ impl Log {
             file,
             end: end as u64,
             synced: 0,
-            limit: 0,
+            compaction_threshold: 0,
             is_private: content.has_catalog(),
             failure: None,
         };
         match &content.owner {
-            None => content.owner = Some((id, Server::new())),
-            Some((member, _)) if ServerId::of_member(*member).0 != id => {
-                let is = ServerId::of_member(*member).0;
+            None => content.owner = Some((id, ServerIdentity::new())),
+            Some((member, _)) if ServerId::from_raft_id(*member).0 != id => {
+                let is = ServerId::from_raft_id(*member).0;
                 return Err(LogError::Owner { path, is, id });
             }
             Some(_) => {}
         }
-        // This also drops torn records.
-        let room = Room::new(path.clone());
+        // Rewrite the file at startup, which also drops torn records.
+        let disk_space = DiskSpace::new(path.clone());
         if let Err(error) = writer.replace(&content.records()) {
-            room.accept_failure(error).map_err(io_error)?;
-            // The first write replaces the file.
+            disk_space.record_if_full(error).map_err(io_error)?;
+            // The disk is full. The first write retries the rewrite.
             writer.failure = None;
         }
         Ok(Self {
@@ -282,16 +282,16 @@ impl Log {
             writer: Mutex::new(writer),
             sync_time: Mutex::default(),
             write_start: Mutex::new(Instant::now()),
-            room,
+            disk_space,
         })
     }
 
     /// Replaces the file by the empty log of another member, for the next start. Each later write fails.
     pub(super) fn renew(&self, member: u64) -> io::Result<()> {
         let mut writer = self.writer.lock();
-        writer.replace(&[Record::Owner(member, Server::new())])?;
+        writer.replace(&[Record::Owner(member, ServerIdentity::new())])?;
         writer.failure = Some("the log belongs to a new member".to_owned());
-        // Tasks of the stopped name server may keep this value for a while.
+        // Unlock explicitly: tasks of the stopped name server may keep this `Log` alive for a while.
         writer.folder.unlock();
         Ok(())
     }
@@ -301,12 +301,12 @@ impl Log {
         read(&self.content.lock())
     }
 
-    /// Whether a write is under way.
+    /// Whether a write is in flight.
     pub(super) fn is_writing(&self) -> bool {
         self.writer.is_locked()
     }
 
-    /// Whether a write has been under way for long.
+    /// Whether a write has been in flight for longer than `STALLED_AFTER`.
     pub(super) fn is_stalled(&self) -> bool {
         self.is_writing() && self.write_start.lock().elapsed() > STALLED_AFTER
     }
@@ -316,9 +316,9 @@ impl Log {
         *self.sync_time.lock()
     }
 
-    /// Writes records. With `sync` they are on disk when this returns; it waits for the disk, and for room on it.
+    /// Appends records, and fsyncs them if `sync` is set. Blocks, and waits for free space if the disk is full.
     pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
-        // Votes need the lock, and a snapshot takes long to encode.
+        // Encode before locking: a snapshot takes long to encode, and votes need the lock.
         let texts: Vec<Vec<u8>> = records
             .iter()
             .map(serde_json::to_vec)
@@ -330,23 +330,23 @@ impl Log {
         }
         let becomes_private = !writer.is_private && records.iter().any(Record::has_catalog);
         writer.is_private |= becomes_private;
-        self.room.wait_for(|state| {
+        self.disk_space.retry_while_full(|state| {
             if becomes_private || state == FileState::Unknown {
                 writer.replace(&self.read(Content::records))?;
             }
-            let begun = Instant::now();
+            let started = Instant::now();
             writer.write(&texts, sync)?;
             if sync && !matches!(records[..], [Record::Snapshot(..)]) {
-                *self.sync_time.lock() = begun.elapsed();
+                *self.sync_time.lock() = started.elapsed();
             }
             Ok(())
         })?;
         let mut content = self.content.lock();
         records.into_iter().for_each(|record| content.apply(record));
         drop(content);
-        if writer.end > writer.limit {
-            self.room
-                .wait_for(|_| writer.replace(&self.read(Content::records)))?;
+        if writer.end > writer.compaction_threshold {
+            self.disk_space
+                .retry_while_full(|_| writer.replace(&self.read(Content::records)))?;
         }
         Ok(())
     }
@@ -386,10 +386,10 @@ impl Writer {
             false => self.folder.open(NEXT_NAME),
         };
         let replaced = next.and_then(|file| {
-            file.cut(0)?;
+            file.truncate(0)?;
             file.write_at(&bytes, 0)?;
             file.sync()?;
-            self.folder.rename(NEXT_NAME, NAME)?;
+            self.folder.rename(NEXT_NAME, FILE_NAME)?;
             self.folder.sync()?;
             Ok(file)
         });
@@ -397,7 +397,7 @@ impl Writer {
         self.failure = None;
         self.end = bytes.len() as u64;
         self.synced = self.end;
-        self.limit = self.end * 2 + SPARE;
+        self.compaction_threshold = self.end * 2 + COMPACTION_SLACK_BYTES;
         Ok(())
     }
 }
@@ -421,18 +421,19 @@ fn checksum(numbers: &[u8], json: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The content of a file, and where it ends. `Err`: where the damage is that no power cut explains.
+/// Replays a file. Returns the content and the end of the last valid record, or the offset of a corruption that a power
+/// failure cannot explain.
 fn read(bytes: &[u8]) -> Result<(Content, usize), usize> {
     let (mut content, mut at) = (Content::default(), 0);
     while let Some((record, _, len)) = decode(bytes.get(at..).unwrap_or_default()) {
         content.apply(record);
         at += len;
     }
-    let is_later = |later: &usize| {
+    let proves_corruption = |later: &usize| {
         let record = decode(bytes.get(*later..).unwrap_or_default());
         record.is_some_and(|(_, synced, _)| synced > at as u64)
     };
-    match (at + 1..bytes.len()).find(is_later) {
+    match (at + 1..bytes.len()).find(proves_corruption) {
         Some(_) => Err(at),
         None => Ok((content, at)),
     }
@@ -450,5 +451,5 @@ fn decode(bytes: &[u8]) -> Option<(Record, u64, usize)> {
     if checksum(numbers, json) != u32::from_be_bytes(*crc) {
         return None;
     }
-    Some((serde_json::from_slice(json).ok()?, synced, HEAD_LEN + len))
+    Some((serde_json::from_slice(json).ok()?, synced, HEADER_LEN + len))
 }

@@ -1,36 +1,38 @@
-//! Name servers that agree on who is master of each broker set (`enableControllerInNamesrv`). They elect a leader among
-//! themselves by Raft. Brokers with `enableControllerMode` report to all of them, and the leader elects a new master when one
-//! is lost.
+//! The Raft group of name servers that elects the master of each broker set (`enableControllerInNamesrv`). Brokers with
+//! `enableControllerMode` send heartbeats to all name servers, and the Raft leader elects a new master when one is
+//! lost. The group also replicates the catalogs, the shared settings of clusters.
 //!
-//! * [`state`]: what they agree on · `decide`: who becomes master · `suspicion`, `sickness`: when that happens early
-//! * `heard`: what brokers report · `news`: what the leader changes because of that
-//! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it · `room`: a full disk
-//! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
-//! * `renewal`: how a name server that has lost its log joins again · `foreign`: why one with the log of another group stops
-//! * `campaign`: when this name server asks to lead · `routes`: when its routes cannot be trusted
-//! * `payload`: what the log carries · `catalog`: how the catalogs of clusters use it
+//! * [`state`]: the replicated state of the broker sets
+//! * `heartbeats`, `commands`, `decide`: what brokers report, the commands that follow, and the choice of a master
+//! * `suspicion`, `health`: elections before the heartbeat timeout
+//! * `log`, `disk`, `disk_space`, `storage`, `payload`: the durable Raft log and its content
+//! * `network`, `answers`: outgoing and incoming requests
+//! * `membership`, `campaign`: bootstrap, membership changes, and Raft elections
+//! * `renewal`, `foreign`: a name server whose log is lost, or belongs to another group
+//! * `routes`: when this name server's routes may be stale
+//! * `catalog`: replication of the catalogs
 //!
 //! Nothing outside of this folder knows openraft.
 
 mod answers;
 mod campaign;
 mod catalog;
+mod commands;
 mod decide;
 mod disk;
+mod disk_space;
 #[cfg(test)]
 mod fixtures;
 mod foreign;
-mod formation;
-mod heard;
+mod health;
+mod heartbeats;
 mod log;
+mod membership;
 mod network;
-mod news;
 mod payload;
 pub mod peers;
 mod renewal;
-mod room;
 mod routes;
-mod sickness;
 pub mod state;
 mod storage;
 mod suspicion;
@@ -51,8 +53,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use decide::SILENCE_MS;
-pub use heard::{Brokers, Refused};
+pub(crate) use decide::HEARTBEAT_TIMEOUT_MS;
+pub use heartbeats::{Brokers, Refused};
 pub use log::LogError;
 pub use network::{Greeting, GreetingError, greet};
 
@@ -62,7 +64,7 @@ use disk::RealFolder;
 use log::{IfCorrupt, Log};
 use network::Network;
 use peers::{Peers, ServerId};
-use storage::Machine;
+use storage::StateMachine;
 
 openraft::declare_raft_types!(
     /// The types of the name servers' log.
@@ -70,18 +72,18 @@ openraft::declare_raft_types!(
         D = payload::AnyCommand,
         R = Result<(), payload::NotApplied>,
         NodeId = u64,
-        Node = Server,
-        SnapshotData = payload::Agreed,
+        Node = ServerIdentity,
+        SnapshotData = payload::CommittedState,
 );
 
 /// A member of the Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Server {
+pub(crate) struct ServerIdentity {
     /// A random id, created with the log. It changes if the name server loses its log.
     store: String,
 }
 
-impl Server {
+impl ServerIdentity {
     fn new() -> Self {
         Self {
             store: format!("{:016x}", fastrand::u64(..)),
@@ -89,19 +91,19 @@ impl Server {
     }
 }
 
-/// Why a name server takes no part in the group any more. Each has a message for the operator.
+/// Why a name server has left the Raft group, with a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ending {
-    /// It needs an operator.
+    /// An operator must intervene.
     #[error("{0}")]
     Failed(String),
-    /// It has begun a new log, and only needs a new start.
+    /// The name server has started a new log, and only needs a restart.
     #[error("{0}")]
     Renewed(String),
 }
 
 impl Ending {
-    fn of_store(reason: impl std::fmt::Display) -> Self {
+    fn storage_failure(reason: impl std::fmt::Display) -> Self {
         Self::Failed(format!(
             "this name server cannot take part in elections until it is started again; check its controllerStorePath: {reason}"
         ))
@@ -109,44 +111,47 @@ impl Ending {
 }
 
 /// Maximum number of concurrent requests from other servers.
-const TURNS: usize = 64;
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// This name server's member of the Raft group.
 pub(crate) struct Consensus {
     id: ServerId,
-    /// Its id in Raft.
-    member: u64,
-    own: Server,
+    /// The node id in Raft. Differs from `id` if this name server has rejoined after losing its log.
+    raft_id: u64,
+    identity: ServerIdentity,
     /// Distinguishes this process from others with the same id.
-    run: u64,
+    run_id: u64,
     peers: Arc<Peers>,
     log: Arc<Log>,
-    machine: Machine,
+    machine: StateMachine,
     network: Network,
     /// Set when it is certain that no other process has this id.
     raft: OnceLock<Raft<Types>>,
     brokers: Mutex<Brokers>,
-    has_report: tokio::sync::Notify,
+    heartbeat_received: tokio::sync::Notify,
     /// `enableElectUncleanMaster`.
     unclean: bool,
     started: Instant,
-    turns: Arc<Semaphore>,
-    /// Reads of a catalog cause heartbeats. While the disk is slow, those must not take the turns of votes and reports.
-    append_turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
+    /// Separate permits for Raft appends. Catalog reads cause many of them, which on a slow disk must not crowd out
+    /// votes and broker heartbeats.
+    append_permits: Arc<Semaphore>,
     catalog_server: CatalogServer,
-    confirmation: tokio::sync::Mutex<Option<catalog::Confirmation>>,
+    leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
     stopped: CancellationToken,
-    /// When a leader was last heard, or a candidate got this name server's vote.
-    led_at: Mutex<Instant>,
+    /// When the election timer was last reset, such as by a message from the leader or by granting a vote.
+    election_timer_start: Mutex<Instant>,
     /// The broker sets that may have another master than this name server knows.
     in_doubt: ArcSwap<BTreeSet<String>>,
-    /// Other name servers have order configurations, and this one has no catalog yet.
+    /// Whether peers have order configurations (the queue lists of ordered topics) that this name server has not
+    /// replicated yet.
     lacks_orders: AtomicBool,
     /// Whether a leader has sent entries or a heartbeat since the start.
     has_had_leader: AtomicBool,
-    unfit: watch::Sender<Option<renewal::Unfit>>,
+    /// Set when this member must discard its log and rejoin.
+    rejoin_reason: watch::Sender<Option<renewal::RejoinReason>>,
     /// What keeps the group's members from matching the list of peers.
-    formation_problem: Mutex<Option<String>>,
+    membership_problem: Mutex<Option<String>>,
     ending: watch::Sender<Option<Ending>>,
 }
 
@@ -186,57 +191,57 @@ impl Consensus {
             let source = std::io::Error::new(std::io::ErrorKind::PermissionDenied, remark);
             return Err(LogError::Io { path, source });
         }
-        let (member, own) = log
+        let (raft_id, identity) = log
             .read(|content| content.owner.clone())
             .unwrap_or_default();
         let peers = Arc::new(peers);
         Ok(Arc::new(Self {
             id,
-            member,
-            own,
-            run: fastrand::u64(..),
-            machine: Machine::new(log.clone()),
+            raft_id,
+            identity,
+            run_id: fastrand::u64(..),
+            machine: StateMachine::new(log.clone()),
             network: Network::new(client, peers.clone()),
             peers,
             log,
             raft: OnceLock::new(),
-            has_report: tokio::sync::Notify::new(),
+            heartbeat_received: tokio::sync::Notify::new(),
             brokers: Mutex::new(brokers),
             unclean: keys.enable_elect_unclean_master,
             started: Instant::now(),
-            turns: Arc::new(Semaphore::new(TURNS)),
-            append_turns: Arc::new(Semaphore::new(TURNS)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            append_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             catalog_server: CatalogServer::new(checks_access),
-            confirmation: tokio::sync::Mutex::default(),
+            leadership_check: tokio::sync::Mutex::default(),
             stopped: CancellationToken::new(),
-            led_at: Mutex::new(Instant::now()),
+            election_timer_start: Mutex::new(Instant::now()),
             in_doubt: ArcSwap::default(),
             lacks_orders: AtomicBool::new(false),
             has_had_leader: AtomicBool::new(false),
-            unfit: watch::Sender::new(None),
-            formation_problem: Mutex::default(),
+            rejoin_reason: watch::Sender::new(None),
+            membership_problem: Mutex::default(),
             ending: watch::Sender::new(None),
         }))
     }
 
-    /// Monotonic time for [`heard`].
+    /// Monotonic time since the start, for heartbeat timestamps.
     fn now_ms(&self) -> i64 {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Why this member has ended for good. After a failed write only a new start finds out what is on disk.
+    /// Why this member has stopped permanently. After a failed write, only a restart can determine what is on disk.
     pub(crate) fn ending(&self) -> Option<Ending> {
         self.ending.borrow().clone()
     }
 
-    /// Says so while the disk is full, and Raft waits for it.
-    pub(crate) fn lack_of_room(&self) -> Option<String> {
-        self.log.room.problem()
+    /// A message for operators while Raft is blocked by a full disk.
+    pub(crate) fn disk_full_problem(&self) -> Option<String> {
+        self.log.disk_space.problem()
     }
 
     /// Raft, if it answers requests. Otherwise the reason.
     fn working_raft(&self) -> Result<&Raft<Types>, String> {
-        match self.lack_of_room() {
+        match self.disk_full_problem() {
             Some(_) => Err(format!("the disk of {} is full", self.id)),
             None => self
                 .raft
@@ -245,18 +250,18 @@ impl Consensus {
         }
     }
 
-    /// Waits for its [end](Self::ending).
+    /// Waits until this member has [stopped permanently](Self::ending).
     pub(crate) async fn ended(&self) -> Ending {
         // `self` owns the sender, so this cannot fail.
         let _ = self.ending.subscribe().wait_for(Option::is_some).await;
         self.ending()
-            .unwrap_or_else(|| Ending::of_store("it has stopped"))
+            .unwrap_or_else(|| Ending::storage_failure("it has stopped"))
     }
 
     /// Stops this member. The rest of the group continues.
     pub(crate) async fn stop(&self) {
         self.stopped.cancel();
-        self.log.room.stop_waiting();
+        self.log.disk_space.stop_waiting();
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
         {
@@ -285,7 +290,7 @@ pub(crate) fn client(keys: &NamesrvConfig) -> Result<Client, minimq_remoting::Tl
 
 /// Times in ms. Elections begin in [`campaign`]. To openraft, `election_timeout_min` is then only the time for a vote, and
 /// `election_timeout_max` how long a follower refuses votes after a heartbeat.
-fn timing() -> openraft::Config {
+fn raft_config() -> openraft::Config {
     openraft::Config {
         cluster_name: "name servers".to_owned(),
         heartbeat_interval: 500,

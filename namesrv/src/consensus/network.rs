@@ -1,5 +1,5 @@
-//! Requests from this name server to the others (31023). Each names the store that it means, so that name servers of
-//! another group, and one that lost its store, refuse it.
+//! The Raft transport between name servers (request `AGREE`). Each Raft message carries the random store id of its
+//! intended recipient, so that a name server of another group, or one that has lost its log, refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -23,9 +23,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::peers::{Peers, ServerId};
-use super::{Server, Types};
+use super::{ServerIdentity, Types};
 
-/// The `step` of a request.
+/// The message types, sent in the header field `step`.
 pub(super) mod step {
     /// Asks a peer for its identity.
     pub(crate) const HELLO: &str = "hello";
@@ -43,19 +43,19 @@ pub(super) mod step {
 pub(super) const CONFIRMED_FIELD: &str = "confirmedIndex";
 
 /// Time for an answer to [`step::HELLO`].
-const HELLO_TIME: Duration = Duration::from_secs(1);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How a name server presents itself.
+/// A name server's identity, capabilities and view of the group: the answer to `step::HELLO`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
-    /// Its store.
-    pub(super) server: Server,
+    /// The id of the name server's store.
+    pub(super) server: ServerIdentity,
     /// Distinguishes its process from others with the same id.
     pub(super) run: u64,
     /// Its `controllerDLegerPeers`.
     pub(super) peers: String,
     /// The members of the group that it knows; `None` while it starts.
-    pub(super) members: Option<BTreeMap<u64, Server>>,
+    pub(super) members: Option<BTreeMap<u64, ServerIdentity>>,
     /// Whether its release can read the commands of catalogs.
     #[serde(default)]
     pub(super) keeps_catalogs: bool,
@@ -65,13 +65,13 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
-    /// Its id in Raft. `None`: its release knows no incarnations.
+    /// Its node id in Raft. `None`: its release cannot rejoin under a new node id.
     #[serde(default)]
     pub(super) member: Option<u64>,
     /// Whether it leads a majority.
     #[serde(default)]
     pub(super) leads: bool,
-    /// The entry of its log that names `members`.
+    /// The index of the log entry that `members` comes from.
     #[serde(default)]
     pub(super) membership_index: Option<u64>,
     /// Its wall clock, ms since 1970.
@@ -80,20 +80,20 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The id in Raft of the name server in this slot.
+    /// The Raft node id of the name server whose id in the peer list is `slot`.
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }
 
     /// The members of its group, if it is one of them. A new member passes through earlier memberships while it copies the log.
-    pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, Server>> {
+    pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, ServerIdentity>> {
         let member = self.member(slot);
         self.members
             .filter(|members| members.get(&member) == Some(&self.server))
     }
 }
 
-/// What a name server tells a node about itself.
+/// The part of a name server's hello that `minimq node` checks.
 #[derive(Debug)]
 pub struct Greeting {
     /// The addresses in its list of peers.
@@ -107,20 +107,20 @@ pub struct Greeting {
 pub enum GreetingError {
     /// No answer came.
     Call(CallError),
-    /// It has refused, or is no name server. With its remark.
+    /// The peer refused or is not a name server. Holds its remark.
     Refused(String),
 }
 
-/// Asks the name server that should have this slot.
+/// Sends a hello to the name server at `addr`, which should have the id `slot` in the peer list.
 ///
 /// # Errors
 /// [`GreetingError`].
 pub async fn greet(client: &Client, addr: &str, slot: u64) -> Result<Greeting, GreetingError> {
     let request = agree_request(ServerId(slot), None, step::HELLO);
-    let hello: Hello = call_at(client, addr, request, HELLO_TIME)
+    let hello: Hello = call_at(client, addr, request, HELLO_TIMEOUT)
         .await
-        .map_err(|trouble| match trouble {
-            Trouble::Call(error) => GreetingError::Call(error),
+        .map_err(|failure| match failure {
+            PeerCallError::Call(error) => GreetingError::Call(error),
             other => GreetingError::Refused(other.to_string()),
         })?;
     let peers = Peers::parse(&hello.peers).map_err(GreetingError::Refused)?;
@@ -143,31 +143,31 @@ async fn call_at<T: DeserializeOwned>(
     client: &Client,
     addr: &str,
     request: Command,
-    time: Duration,
-) -> Result<T, Trouble> {
-    let answer = client.call(addr, request, time).await?;
+    timeout: Duration,
+) -> Result<T, PeerCallError> {
+    let answer = client.call(addr, request, timeout).await?;
     if answer.code != response::SUCCESS {
-        return Err(Trouble::Refused(answer.remark().to_owned()));
+        return Err(PeerCallError::Refused(answer.remark().to_owned()));
     }
     Ok(serde_json::from_slice(&answer.body)?)
 }
 
 /// Why a name server gave no useful answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
-    /// It is not in the list.
+pub(super) enum PeerCallError {
+    /// The peer is not in the peer list.
     #[error("controllerDLegerPeers has no {0}")]
     Unknown(ServerId),
     /// There was no answer.
     #[error("{0}")]
     Call(#[from] CallError),
-    /// It refused.
+    /// The peer refused the request.
     #[error("{0}")]
     Refused(String),
     /// The JSON of a request or an answer is wrong.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
-    /// The request was not encoded.
+    /// The task that encodes the request failed.
     #[error("{0}")]
     Task(#[from] tokio::task::JoinError),
 }
@@ -178,7 +178,7 @@ pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
     /// The members that did not answer last time. Only changes are logged.
-    silent: Arc<Mutex<BTreeSet<u64>>>,
+    unresponsive: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Network {
@@ -186,11 +186,11 @@ impl Network {
         Self {
             client,
             peers,
-            silent: Arc::default(),
+            unresponsive: Arc::default(),
         }
     }
 
-    pub(super) fn peer(&self, member: u64, server: &Server) -> Peer {
+    pub(super) fn peer(&self, member: u64, server: &ServerIdentity) -> Peer {
         Peer {
             network: self.clone(),
             member,
@@ -200,8 +200,8 @@ impl Network {
     }
 
     /// Asks a peer for its identity.
-    pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, Trouble> {
-        self.call(to, agree_request(to, None, step::HELLO), HELLO_TIME)
+    pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, PeerCallError> {
+        self.call(to, agree_request(to, None, step::HELLO), HELLO_TIMEOUT)
             .await
     }
 
@@ -209,22 +209,22 @@ impl Network {
         &self,
         to: ServerId,
         request: Command,
-        time: Duration,
-    ) -> Result<T, Trouble> {
-        let addr = self.peers.addr(to).ok_or(Trouble::Unknown(to))?;
-        call_at(&self.client, addr, request, time).await
+        timeout: Duration,
+    ) -> Result<T, PeerCallError> {
+        let addr = self.peers.addr(to).ok_or(PeerCallError::Unknown(to))?;
+        call_at(&self.client, addr, request, timeout).await
     }
 
     /// Whether the last request to this member has failed.
-    pub(super) fn is_silent(&self, member: u64) -> bool {
-        self.silent.lock().contains(&member)
+    pub(super) fn is_unresponsive(&self, member: u64) -> bool {
+        self.unresponsive.lock().contains(&member)
     }
 
-    fn note(&self, member: u64, trouble: Option<&Trouble>) {
-        let (to, mut silent) = (ServerId::of_member(member), self.silent.lock());
-        match trouble {
-            Some(trouble) if silent.insert(member) => {
-                tracing::warn!("name server {to} does not agree: {trouble}");
+    fn record_outcome(&self, member: u64, failure: Option<&PeerCallError>) {
+        let (to, mut silent) = (ServerId::from_raft_id(member), self.unresponsive.lock());
+        match failure {
+            Some(failure) if silent.insert(member) => {
+                tracing::warn!("name server {to} does not agree: {failure}");
             }
             None if silent.remove(&member) => tracing::info!("name server {to} agrees again"),
             _ => {}
@@ -235,7 +235,7 @@ impl Network {
 impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: u64, server: &Server) -> Peer {
+    async fn new_client(&mut self, target: u64, server: &ServerIdentity) -> Peer {
         self.peer(target, server)
     }
 }
@@ -252,68 +252,70 @@ pub(super) struct Peer {
 
 impl Peer {
     fn id(&self) -> ServerId {
-        ServerId::of_member(self.member)
+        ServerId::from_raft_id(self.member)
     }
 
     pub(super) async fn ask_vote(
         &self,
         request: &VoteRequest<u64>,
-        time: Duration,
-    ) -> Result<VoteResponse<u64>, Trouble> {
-        self.call(step::VOTE, request, time).await
+        timeout: Duration,
+    ) -> Result<VoteResponse<u64>, PeerCallError> {
+        self.call(step::VOTE, request, timeout).await
     }
 
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
         step: &str,
         body: &impl Serialize,
-        time: Duration,
-    ) -> Result<T, Trouble> {
-        self.send(step, serde_json::to_vec(body)?, time).await
+        timeout: Duration,
+    ) -> Result<T, PeerCallError> {
+        self.send(step, serde_json::to_vec(body)?, timeout).await
     }
 
     async fn send_snapshot(
         &self,
         vote: Vote<u64>,
         snapshot: Snapshot<Types>,
-        time: Duration,
-    ) -> Result<SnapshotResponse<u64>, Trouble> {
-        // openraft tries twice a second. Megabytes are not encoded for a name server that is down.
+        timeout: Duration,
+    ) -> Result<SnapshotResponse<u64>, PeerCallError> {
+        // Check that the peer is up before encoding megabytes: openraft retries twice a second.
         let hello = self.network.hello(self.id()).await;
-        let hello = hello.inspect_err(|trouble| self.network.note(self.member, Some(trouble)))?;
+        let hello =
+            hello.inspect_err(|failure| self.network.record_outcome(self.member, Some(failure)))?;
         if hello.server.store != self.store {
-            let trouble = Trouble::Refused(format!("{} has another store", self.id()));
-            self.network.note(self.member, Some(&trouble));
-            return Err(trouble);
+            let failure = PeerCallError::Refused(format!("{} has another store", self.id()));
+            self.network.record_outcome(self.member, Some(&failure));
+            return Err(failure);
         }
         let body = (vote, snapshot.meta, snapshot.snapshot);
         let body = tokio::task::spawn_blocking(move || serde_json::to_vec(&body)).await??;
-        self.send(step::SNAPSHOT, body, time).await
+        self.send(step::SNAPSHOT, body, timeout).await
     }
 
     async fn send<T: DeserializeOwned>(
         &self,
         step: &str,
         body: Vec<u8>,
-        time: Duration,
-    ) -> Result<T, Trouble> {
+        timeout: Duration,
+    ) -> Result<T, PeerCallError> {
         let mut request = agree_request(self.id(), Some(&self.store), step).with_body(body);
         if let Some(index) = self.confirmed {
             request.ext.push(CONFIRMED_FIELD, &index.to_string());
         }
-        let answer = self.network.call(self.id(), request, time).await;
-        self.network.note(self.member, answer.as_ref().err());
+        let answer = self.network.call(self.id(), request, timeout).await;
+        self.network
+            .record_outcome(self.member, answer.as_ref().err());
         answer
     }
 }
 
-type Failed = RPCError<u64, Server, RaftError<u64>>;
+type RpcFailure = RPCError<u64, ServerIdentity, RaftError<u64>>;
 
-/// openraft pauses before it asks again, unless only the answer was late.
-fn failed(trouble: Trouble) -> Failed {
-    match trouble {
-        Trouble::Call(error @ CallError::Timeout { .. }) => NetworkError::new(&error).into(),
-        trouble => Unreachable::new(&trouble).into(),
+/// Maps an error so that openraft backs off before retrying, except after a timeout.
+fn to_rpc_failure(failure: PeerCallError) -> RpcFailure {
+    match failure {
+        PeerCallError::Call(error @ CallError::Timeout { .. }) => NetworkError::new(&error).into(),
+        failure => Unreachable::new(&failure).into(),
     }
 }
 
@@ -323,7 +325,7 @@ impl RaftNetwork<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failed> {
+    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let answer = self.call(step::APPEND, &request, option.soft_ttl()).await;
         if matches!(answer, Ok(AppendEntriesResponse::Success)) {
             let last = request
@@ -333,16 +335,16 @@ impl RaftNetwork<Types> for Peer {
                 .or(request.prev_log_id);
             self.confirmed = self.confirmed.max(last.map(|last| last.index));
         }
-        answer.map_err(failed)
+        answer.map_err(to_rpc_failure)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<u64>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failed> {
+    ) -> Result<VoteResponse<u64>, RpcFailure> {
         let answer = self.ask_vote(&request, option.soft_ttl()).await;
-        answer.map_err(failed)
+        answer.map_err(to_rpc_failure)
     }
 
     async fn full_snapshot(
@@ -355,7 +357,7 @@ impl RaftNetwork<Types> for Peer {
         tokio::select! {
             closed = cancel => Err(closed.into()),
             answer = self.send_snapshot(vote, snapshot, option.soft_ttl()) => {
-                answer.map_err(|trouble| Unreachable::new(&trouble).into())
+                answer.map_err(|failure| Unreachable::new(&failure).into())
             }
         }
     }

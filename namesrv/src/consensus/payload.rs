@@ -1,7 +1,8 @@
-//! What the Raft log carries: commands and snapshots, of broker sets and of catalogs.
+//! The commands and snapshots in the name servers' Raft log. They cover broker sets (masters and in-sync replicas) and
+//! catalogs (the shared settings of clusters).
 //!
-//! Until the first command of a catalog, both have the bytes that releases without catalogs write. Afterwards those
-//! releases cannot read them, and so cannot drop a catalog unnoticed.
+//! Until the first catalog command, the encoding is the same as in releases without catalogs. Afterwards those releases
+//! cannot read the log, so they cannot silently drop a catalog.
 
 use std::fmt;
 
@@ -37,19 +38,19 @@ pub(super) fn catalog_command(entry: &Entry<Types>) -> Option<&CatalogCommand> {
     }
 }
 
-/// The size of an entry, if it is of the only kind that can be large.
+/// The size of an entry's catalog command, or 0. No other kind of entry can be large.
 pub(super) fn catalog_bytes(entry: &Entry<Types>) -> usize {
     catalog_command(entry).map_or(0, CatalogCommand::bytes)
 }
 
 /// The content of a snapshot. In JSON it is the object `sets`, or the array `[sets, catalogs]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct CommittedState {
     pub(super) sets: Sets,
     pub(super) catalogs: Catalogs,
 }
 
-impl Serialize for Agreed {
+impl Serialize for CommittedState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.catalogs.is_used() {
             (&self.sets, &self.catalogs).serialize(serializer)
@@ -59,32 +60,32 @@ impl Serialize for Agreed {
     }
 }
 
-/// An untagged enum cannot read the numeric keys in [`Sets`].
-impl<'de> Deserialize<'de> for Agreed {
+/// Written by hand, because an untagged enum cannot read the numeric keys in [`Sets`].
+impl<'de> Deserialize<'de> for CommittedState {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AgreedVisitor)
+        deserializer.deserialize_any(CommittedStateVisitor)
     }
 }
 
-struct AgreedVisitor;
+struct CommittedStateVisitor;
 
-impl<'de> Visitor<'de> for AgreedVisitor {
-    type Value = Agreed;
+impl<'de> Visitor<'de> for CommittedStateVisitor {
+    type Value = CommittedState;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("broker sets, alone or with catalogs")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Agreed, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<CommittedState, A::Error> {
         let sets = Sets::deserialize(MapAccessDeserializer::new(map))?;
-        Ok(Agreed {
+        Ok(CommittedState {
             sets,
             catalogs: Catalogs::default(),
         })
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Agreed, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<CommittedState, A::Error> {
         let (sets, catalogs) = Deserialize::deserialize(SeqAccessDeserializer::new(seq))?;
-        Ok(Agreed { sets, catalogs })
+        Ok(CommittedState { sets, catalogs })
     }
 }

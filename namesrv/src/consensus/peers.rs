@@ -1,4 +1,5 @@
-//! The list `controllerDLegerPeers`: the name servers that agree, as in `n0-10.0.0.1:9876;n1-10.0.0.2:9876`.
+//! Parses `controllerDLegerPeers`, the list of name servers in the Raft group, as in
+//! `n0-10.0.0.1:9876;n1-10.0.0.2:9876`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,9 +7,10 @@ use std::fmt;
 /// Maximum number of peers. More would only slow down consensus.
 pub const MAX_PEERS: usize = 9;
 
-/// Marks the id of a member that has replaced another. Its slot is in the lower 32 bits, and the bits between are random.
-const INCARNATION: u64 = 1 << 63;
-const SLOT_BITS: u64 = u32::MAX as u64;
+/// Set in the Raft node id of an *incarnation*: a name server that has rejoined after losing its log. The lower 32 bits
+/// are its *slot* (its number in the peer list), and the bits between are random.
+const INCARNATION_FLAG: u64 = 1 << 63;
+const SLOT_MASK: u64 = u32::MAX as u64;
 
 /// The id of a name server: `n` and a number, as in the examples of RocketMQ 5.x.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,18 +25,18 @@ impl ServerId {
     }
 
     /// The name server that has this id in Raft.
-    pub(super) fn of_member(member: u64) -> Self {
-        let is_incarnation = member & INCARNATION != 0;
+    pub(super) fn from_raft_id(raft_id: u64) -> Self {
+        let is_incarnation = raft_id & INCARNATION_FLAG != 0;
         Self(if is_incarnation {
-            member & SLOT_BITS
+            raft_id & SLOT_MASK
         } else {
-            member
+            raft_id
         })
     }
 
-    /// An id in Raft that has never voted. `None` if this number is too large for that.
+    /// A fresh Raft node id for this name server, which has never voted. `None` if the slot does not fit in 32 bits.
     pub(super) fn new_incarnation(self) -> Option<u64> {
-        (self.0 <= SLOT_BITS).then(|| INCARNATION | fastrand::u64(..) & !SLOT_BITS | self.0)
+        (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | fastrand::u64(..) & !SLOT_MASK | self.0)
     }
 }
 
@@ -93,7 +95,7 @@ impl Peers {
         self.0.iter().map(|(id, addr)| (*id, addr.as_str()))
     }
 
-    /// Their ids.
+    /// The ids of all peers.
     pub fn ids(&self) -> impl Iterator<Item = ServerId> {
         self.0.keys().copied()
     }
@@ -113,8 +115,8 @@ impl Peers {
 
 impl fmt::Display for Peers {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (id, addr)) in self.iter().enumerate() {
-            let separator = if place == 0 { "" } else { ";" };
+        for (index, (id, addr)) in self.iter().enumerate() {
+            let separator = if index == 0 { "" } else { ";" };
             write!(out, "{separator}{id}-{addr}")?;
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! A name server that has lost its log, or has an outdated one, could vote twice in a term. So it joins again as a new member.
+//! Lets a name server whose Raft log is lost or outdated rejoin as a new member. Under its old id it could vote twice
+//! in a term.
 //!
 //! The list of peers names *slots*. The first member in a slot has the slot's number as its id in Raft, and each later one a random
 //! [incarnation](ServerId::new_incarnation) of it. A name server takes one by beginning a new log. The leader sees the new id in its
@@ -13,17 +14,17 @@ use openraft::{LogIdOptionExt, StoredMembership};
 use super::log::Content;
 use super::network::Hello;
 use super::peers::ServerId;
-use super::{Consensus, Ending, Server, Types};
+use super::{Consensus, Ending, ServerIdentity, Types};
 
 /// Why a member must not vote any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unfit {
+pub(super) enum RejoinReason {
     LostLog,
     OutdatedLog,
     Replaced,
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for RejoinReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::LostLog => "has lost its store",
@@ -34,52 +35,58 @@ impl fmt::Display for Unfit {
 }
 
 impl Consensus {
-    /// Compares this member with the one that the leader has in its slot.
+    /// Returns a reason to rejoin if the leader has a different member in this name server's slot.
     pub(super) fn check_slot(
         &self,
-        known: &StoredMembership<u64, Server>,
+        local_membership: &StoredMembership<u64, ServerIdentity>,
         hellos: &BTreeMap<ServerId, Hello>,
-    ) -> Option<Unfit> {
+    ) -> Option<RejoinReason> {
         let leader = hellos.values().find(|hello| hello.leads)?;
         let members = leader.members.as_ref()?;
-        let is_slot_taken = members.keys().any(|id| ServerId::of_member(*id) == self.id);
-        if !is_slot_taken || members.get(&self.member) == Some(&self.own) {
+        let is_slot_taken = members
+            .keys()
+            .any(|id| ServerId::from_raft_id(*id) == self.id);
+        if !is_slot_taken || members.get(&self.raft_id) == Some(&self.identity) {
             return None;
         }
-        if known.nodes().next().is_none() {
+        if local_membership.nodes().next().is_none() {
             // A new incarnation waits until the leader adds it.
-            return (self.member == self.id.0).then_some(Unfit::LostLog);
+            return (self.raft_id == self.id.0).then_some(RejoinReason::LostLog);
         }
-        // The log of another group is not given up, and a deposed leader may not know this member yet.
-        let is_same_group = known
+        // Keep the log if it belongs to another group, or if the leader's membership is not newer: a deposed leader may
+        // not know this member yet.
+        let is_same_group = local_membership
             .nodes()
             .any(|(id, server)| members.get(id) == Some(server));
-        (is_same_group && leader.membership_index > known.log_id().index())
-            .then_some(Unfit::Replaced)
+        (is_same_group && leader.membership_index > local_membership.log_id().index())
+            .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether entries are gone that this member has confirmed to the sender, up to the index `confirmed`. Only a later leader may cut them.
+    /// Whether the log lacks entries that this member has acknowledged to the sender, up to index `confirmed`. Only a
+    /// later leader may truncate those.
     pub(super) fn has_lost_entries(
         &self,
         append: &AppendEntriesRequest<Types>,
         confirmed: Option<u64>,
     ) -> bool {
         self.log.read(|content: &Content| {
-            let has_later_leader = content.vote.is_some_and(|own| own > append.vote);
+            let has_later_leader = content
+                .vote
+                .is_some_and(|local_vote| local_vote > append.vote);
             !has_later_leader && content.last().index() < confirmed
         })
     }
 
-    /// Waits until this member is found unfit, and then gives up its log.
-    pub(super) async fn renew_when_unfit(&self) -> Ending {
-        let mut found = self.unfit.subscribe();
+    /// Waits until there is a reason to rejoin, and then replaces the log with an empty one.
+    pub(super) async fn renew_when_needed(&self) -> Ending {
+        let mut reasons = self.rejoin_reason.subscribe();
         // `self` owns the sender, so this cannot fail.
-        let cause = found
+        let cause = reasons
             .wait_for(Option::is_some)
             .await
             .ok()
             .and_then(|cause| *cause);
-        let (id, cause) = (self.id, cause.unwrap_or(Unfit::LostLog));
+        let (id, cause) = (self.id, cause.unwrap_or(RejoinReason::LostLog));
         let Some(member) = id.new_incarnation() else {
             return Ending::Failed(format!(
                 "{id} {cause}: give it an unused controllerDLegerSelfId with fewer than ten digits"
@@ -89,7 +96,7 @@ impl Consensus {
             Ok(()) => Ending::Renewed(format!(
                 "name server {id} {cause}, and joins the others as a new member when it starts again"
             )),
-            Err(error) => Ending::of_store(error),
+            Err(error) => Ending::storage_failure(error),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! When the routes of this name server cannot be trusted: right after a start, and while it is cut off.
+//! Detects when this name server's routes may be stale: right after a start, and while it is partitioned from its Raft
+//! group.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,25 +13,25 @@ use crate::registry::View;
 const TICK: Duration = Duration::from_millis(250);
 
 impl Consensus {
-    /// Whether the masters that were agreed on have all registered.
+    /// Whether all elected masters have registered in `view`.
     pub(crate) fn has_masters_in(&self, view: &View) -> bool {
         if self.raft.get().is_none() {
             // The log is not applied yet.
             return self.log.read(|content| content.last().is_none());
         }
         self.machine.read(|sets| {
-            let mut led = sets.iter().filter(|(_, set)| set.master.is_some());
-            led.all(|(name, _)| view.has_master(name))
+            let mut with_master = sets.iter().filter(|(_, set)| set.master.is_some());
+            with_master.all(|(name, _)| view.has_master(name))
         })
     }
 
     /// Whether other name servers may know a newer master.
-    pub(crate) fn doubts_any_set(&self) -> bool {
+    pub(crate) fn has_sets_in_doubt(&self) -> bool {
         !self.in_doubt.load().is_empty()
     }
 
     /// Whether other name servers may know a better route of this topic.
-    pub(crate) fn doubts(&self, view: &View, topic: &str) -> bool {
+    pub(crate) fn is_route_in_doubt(&self, view: &View, topic: &str) -> bool {
         if self.lacks_orders.load(Ordering::Relaxed) {
             return true;
         }
@@ -42,7 +43,8 @@ impl Consensus {
             })
     }
 
-    /// A name server with an empty disk would move the keys of ordered topics until it has copied the log.
+    /// Sets `lacks_orders` while peers have order configurations (the queue lists of ordered topics) that this name
+    /// server has not replicated. Routes without them would send message keys to different queues.
     pub(super) async fn watch_orders(&self) -> Infallible {
         while self.log.read(|content| content.last().is_none())
             || self.lacks_orders.load(Ordering::Relaxed)
@@ -66,10 +68,11 @@ impl Consensus {
 
     /// Keeps `in_doubt` up to date. Never returns.
     ///
-    /// A master needs all brokers in sync until the name servers agree on something else. So without a leader, a set is
-    /// in doubt if one of these is silent: its master takes no messages, or a majority elsewhere has changed the set.
+    /// A master needs every broker of its in-sync set until Raft commits a change. So without a leader, a broker set is
+    /// in doubt if an in-sync broker is silent: either its master accepts no messages, or a majority elsewhere has
+    /// changed the set.
     pub(super) async fn watch_sets(&self) {
-        let silence_ms = self.brokers.lock().silence_ms;
+        let silence_ms = self.brokers.lock().heartbeat_timeout_ms;
         loop {
             tokio::time::sleep(TICK).await;
             let (now, mut in_doubt) = (self.now_ms(), BTreeSet::new());
@@ -80,7 +83,7 @@ impl Consensus {
                         if !set
                             .in_sync
                             .iter()
-                            .all(|id| brokers.is_there(name, *id, now))
+                            .all(|id| brokers.is_alive(name, *id, now))
                         {
                             in_doubt.insert(name.to_owned());
                         }

@@ -1,5 +1,5 @@
-//! What the name servers agree on: for each broker set its members, its master, and who has all messages. Each name
-//! server applies the same commands in the same order, so nothing here may depend on time, settings or chance.
+//! The state that the name servers replicate with Raft: each broker set's members, master and in-sync set. Every name
+//! server applies the same commands in the same order, so nothing here may depend on time, settings or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub struct Sets(BTreeMap<String, BrokerSet>);
 /// Brokers with one name, which hold the same messages. There is one master in an epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSet {
-    /// Counts the masters; 0: there was none.
+    /// Increases with each election of a master; 0 before the first.
     pub epoch: i64,
     /// The `brokerId` of the master of this epoch.
     pub master: Option<i64>,
@@ -35,9 +35,9 @@ pub struct BrokerSet {
 pub struct Member {
     /// The id of its store: another store under the same `brokerId` is another member.
     pub store: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub addr: String,
-    /// Where slaves copy its log.
+    /// The address from which slaves replicate.
     pub ha_addr: String,
 }
 
@@ -45,8 +45,8 @@ pub struct Member {
 const REMOVED: &str = "removed";
 
 impl Member {
-    /// What takes the place of a removed member. To name servers of earlier releases this is a broker with a new store,
-    /// so they reach the same state; a new kind of [`Change`] they could not read.
+    /// The tombstone of a removed member. Name servers of earlier releases see a broker with a new store, and so reach
+    /// the same state. They could not read a new kind of [`Change`].
     pub(super) fn removed() -> Self {
         Self {
             store: REMOVED.to_owned(),
@@ -60,7 +60,7 @@ impl Member {
     }
 }
 
-/// A change of one set. It is void unless epoch and version are still those that its author saw.
+/// A change of one set. It is rejected unless the set's epoch and version are still those that the proposer saw.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// Name of the set. An unknown name creates a set.
@@ -156,10 +156,13 @@ impl Sets {
                     return Err(Void::Full);
                 }
                 let texts = [&command.set, &member.store, &member.addr, &member.ha_addr];
-                if !texts.into_iter().all(|text| is_fine(text)) {
+                if !texts.into_iter().all(|text| is_valid_text(text)) {
                     return Err(Void::Text);
                 }
-                self.0.entry(command.set).or_default().put(id, member);
+                self.0
+                    .entry(command.set)
+                    .or_default()
+                    .put_member(id, member);
             }
             Change::InSync { in_sync } => {
                 set.check_in_sync(set.master, &in_sync)?;
@@ -192,19 +195,20 @@ impl Sets {
     }
 }
 
-/// JSON has six bytes for a control character.
-pub(super) fn is_fine(text: &str) -> bool {
+/// Whether a name or address may be stored. Control characters are refused because each takes six bytes in JSON, which
+/// would break the size limit.
+pub(super) fn is_valid_text(text: &str) -> bool {
     (1..=MAX_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
 impl BrokerSet {
-    /// Its master, if it has one.
+    /// The set's master, if it has one.
     pub fn master_member(&self) -> Option<&Member> {
         self.members.get(&self.master?)
     }
 
-    /// Whether it has this member, and has not removed it.
-    pub(super) fn has(&self, id: i64) -> bool {
+    /// Whether `id` is a member that has not been removed.
+    pub(super) fn has_member(&self, id: i64) -> bool {
         self.members
             .get(&id)
             .is_some_and(|member| !member.is_removed())
@@ -218,7 +222,7 @@ impl BrokerSet {
         }
     }
 
-    fn put(&mut self, id: i64, member: Member) {
+    fn put_member(&mut self, id: i64, member: Member) {
         let store = member.store.clone();
         let before = self.members.insert(id, member);
         if before.is_some_and(|before| before.store != store) {

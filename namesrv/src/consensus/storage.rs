@@ -17,14 +17,14 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::log::{Content, Log, Record};
-use super::payload::{Agreed, AnyCommand, NotApplied, catalog_bytes};
+use super::payload::{AnyCommand, CommittedState, NotApplied, catalog_bytes};
 use super::state::Sets;
-use super::{Server, Types};
+use super::{ServerIdentity, Types};
 use crate::catalog::Catalogs;
 
-type Failed = StorageError<u64>;
+type RaftStorageError = StorageError<u64>;
 
-/// A follower has 375 ms to store an append. One takes no further entry once it is this large.
+/// An append request takes no further entry once it is this large, because a follower has only 375 ms to store it.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
 /// The log, for writing and reading.
@@ -43,7 +43,7 @@ pub(super) async fn write(log: &Arc<Log>, records: Vec<Record>, sync: bool) -> i
 }
 
 impl Storage {
-    async fn write(&self, records: Vec<Record>, sync: bool) -> Result<(), Failed> {
+    async fn write(&self, records: Vec<Record>, sync: bool) -> Result<(), RaftStorageError> {
         let written = write(&self.log, records, sync).await;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
@@ -53,7 +53,7 @@ impl RaftLogReader<Types> for Storage {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry<Types>>, Failed> {
+    ) -> Result<Vec<Entry<Types>>, RaftStorageError> {
         let entries = |content: &Content| {
             let entries = content.entries.range(range);
             entries.map(|(_, entry)| entry.clone()).collect()
@@ -65,7 +65,7 @@ impl RaftLogReader<Types> for Storage {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry<Types>>, Failed> {
+    ) -> Result<Vec<Entry<Types>>, RaftStorageError> {
         let mut bytes = 0;
         let fits = |entry: &&Entry<Types>| {
             let has_room = bytes < FULL_APPEND_BYTES;
@@ -82,7 +82,7 @@ impl RaftLogReader<Types> for Storage {
 impl RaftLogStorage<Types> for Storage {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, Failed> {
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, RaftStorageError> {
         Ok(self.log.read(|content| LogState {
             last_purged_log_id: content.purged,
             last_log_id: content.last(),
@@ -93,24 +93,31 @@ impl RaftLogStorage<Types> for Storage {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), Failed> {
+    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
         self.write(vec![Record::Vote(*vote)], true).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, Failed> {
+    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
         Ok(self.log.read(|content| content.vote))
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), Failed> {
+    async fn save_committed(
+        &mut self,
+        committed: Option<LogId<u64>>,
+    ) -> Result<(), RaftStorageError> {
         // If this record is lost, the leader sends it again.
         self.write(vec![Record::Committed(committed)], false).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, Failed> {
+    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, RaftStorageError> {
         Ok(self.log.read(|content| content.committed))
     }
 
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Result<(), Failed>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        flushed: LogFlushed<Types>,
+    ) -> Result<(), RaftStorageError>
     where
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -121,11 +128,11 @@ impl RaftLogStorage<Types> for Storage {
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), Failed> {
+    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), RaftStorageError> {
         self.write(vec![Record::Truncate(from.index)], true).await
     }
 
-    async fn purge(&mut self, to: LogId<u64>) -> Result<(), Failed> {
+    async fn purge(&mut self, to: LogId<u64>) -> Result<(), RaftStorageError> {
         // openraft purges while another task saves the leader's snapshot. A crash between the two would lose both.
         while self.awaits_snapshots && self.log.read(Content::snapshot_end) < Some(to) {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -140,20 +147,20 @@ impl RaftLogStorage<Types> for Storage {
 #[derive(Clone, Debug, Default)]
 struct Applied {
     last: Option<LogId<u64>>,
-    membership: StoredMembership<u64, Server>,
+    membership: StoredMembership<u64, ServerIdentity>,
     sets: Sets,
 }
 
 /// Applies committed commands.
 #[derive(Clone, Debug)]
-pub(super) struct Machine {
+pub(super) struct StateMachine {
     log: Arc<Log>,
     applied: Arc<RwLock<Applied>>,
-    /// Apart from `applied`, so that polls and brokers' reports need different locks.
+    /// Kept outside `applied`, so that catalog polls and broker heartbeats do not contend for one lock.
     pub(super) catalogs: watch::Sender<Catalogs>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Begins with the last snapshot.
     pub(super) fn new(log: Arc<Log>) -> Self {
         let snapshot = log.read(|content| content.snapshot.clone());
@@ -162,22 +169,22 @@ impl Machine {
             applied: Arc::default(),
             catalogs: watch::Sender::default(),
         };
-        if let Some((meta, agreed)) = snapshot {
-            machine.restore(meta, agreed);
+        if let Some((meta, state)) = snapshot {
+            machine.restore(meta, state);
         }
         machine
     }
 
-    fn restore(&self, meta: SnapshotMeta<u64, Server>, agreed: Agreed) {
-        self.catalogs.send_replace(agreed.catalogs);
+    fn restore(&self, meta: SnapshotMeta<u64, ServerIdentity>, state: CommittedState) {
+        self.catalogs.send_replace(state.catalogs);
         *self.applied.write() = Applied {
             last: meta.last_log_id,
             membership: meta.last_membership,
-            sets: agreed.sets,
+            sets: state.sets,
         };
     }
 
-    pub(super) fn membership(&self) -> StoredMembership<u64, Server> {
+    pub(super) fn membership(&self) -> StoredMembership<u64, ServerIdentity> {
         self.applied.read().membership.clone()
     }
 
@@ -205,28 +212,35 @@ impl Machine {
         outcome
     }
 
-    /// Reads what the name servers agree on, as far as it was applied.
+    /// Reads the broker sets as of the last applied entry.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Sets) -> T) -> T {
         read(&self.applied.read().sets)
     }
 
-    async fn save(&self, meta: SnapshotMeta<u64, Server>, agreed: Agreed) -> Result<(), Failed> {
-        let written = write(&self.log, vec![Record::Snapshot(meta, agreed)], true).await;
+    async fn save(
+        &self,
+        meta: SnapshotMeta<u64, ServerIdentity>,
+        state: CommittedState,
+    ) -> Result<(), RaftStorageError> {
+        let written = write(&self.log, vec![Record::Snapshot(meta, state)], true).await;
         written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(
         &mut self,
-    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Server>), Failed> {
+    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, ServerIdentity>), RaftStorageError> {
         let applied = self.applied.read();
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Result<(), NotApplied>>, Failed>
+    async fn apply<I>(
+        &mut self,
+        entries: I,
+    ) -> Result<Vec<Result<(), NotApplied>>, RaftStorageError>
     where
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -236,7 +250,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
-        // What is applied meanwhile does not belong to the snapshot.
+        // Copy the state, so that entries applied later stay out of the snapshot.
         let applied = self.applied.read().clone();
         Self {
             log: self.log.clone(),
@@ -245,31 +259,31 @@ impl RaftStateMachine<Types> for Machine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Agreed>, Failed> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<CommittedState>, RaftStorageError> {
         Ok(Box::default())
     }
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<u64, Server>,
-        agreed: Box<Agreed>,
-    ) -> Result<(), Failed> {
-        self.save(meta.clone(), (*agreed).clone()).await?;
-        self.restore(meta.clone(), *agreed);
+        meta: &SnapshotMeta<u64, ServerIdentity>,
+        state: Box<CommittedState>,
+    ) -> Result<(), RaftStorageError> {
+        self.save(meta.clone(), (*state).clone()).await?;
+        self.restore(meta.clone(), *state);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, Failed> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, RaftStorageError> {
         let snapshot = self.log.read(|content| content.snapshot.clone());
-        Ok(snapshot.map(|(meta, agreed)| Snapshot {
+        Ok(snapshot.map(|(meta, state)| Snapshot {
             meta,
-            snapshot: Box::new(agreed),
+            snapshot: Box::new(state),
         }))
     }
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, Failed> {
+impl RaftSnapshotBuilder<Types> for StateMachine {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, RaftStorageError> {
         let Applied {
             last,
             membership,
@@ -281,11 +295,11 @@ impl RaftSnapshotBuilder<Types> for Machine {
             snapshot_id: last.map(|last| last.to_string()).unwrap_or_default(),
         };
         let catalogs = self.catalogs.borrow().clone();
-        let agreed = Agreed { sets, catalogs };
-        self.save(meta.clone(), agreed.clone()).await?;
+        let state = CommittedState { sets, catalogs };
+        self.save(meta.clone(), state.clone()).await?;
         Ok(Snapshot {
             meta,
-            snapshot: Box::new(agreed),
+            snapshot: Box::new(state),
         })
     }
 }

@@ -1,15 +1,16 @@
-//! Replaces a master with `quickFailover` as soon as it seems to be lost.
+//! The name server's failure detector for brokers with `quickFailover`. A master is suspected, and replaced before the
+//! normal heartbeat timeout, after a short silence or when its connection closes.
 //!
-//! A suspicion may be wrong. It only starts an election: the successor still waits for the end of the lease that it has granted, and the
-//! old master confirms nothing without it.
+//! A false suspicion is safe, because it only starts an election. The new master still waits for the lease that it
+//! granted the old master to expire, and the old master cannot confirm messages without the new one.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::ReportMemberRequest;
 
-use super::decide::{Decision, next};
-use super::heard::{Broker, Brokers};
-use super::sickness::living;
+use super::decide::{Decision, elect_successor};
+use super::health::live_members;
+use super::heartbeats::{Broker, Brokers};
 use super::state::{BrokerSet, Sets};
 
 /// The time that a broker gets to connect again and report, ms.
@@ -17,17 +18,17 @@ const RECONNECT_MS: i64 = 300;
 /// If no broker at all has reported for this long, this name server was stalled or cut off, ms.
 pub(super) const MAX_REPORT_GAP_MS: i64 = 700;
 
-/// When a broker with `quickFailover` is suspected.
+/// The failure detector's state for one broker with `quickFailover`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Watch {
+pub(super) struct FailoverWatch {
     allowed_silence_ms: i64,
-    /// Of its last report.
+    /// The connection on which the last heartbeat arrived.
     connection: u64,
     closed_ms: Option<i64>,
 }
 
 impl Brokers {
-    /// The sender of the report just heard allows a quick failover.
+    /// Enables quick failover for the sender of `report`, a heartbeat that has just been recorded.
     pub fn watch(
         &mut self,
         report: &ReportMemberRequest<'_>,
@@ -36,7 +37,7 @@ impl Brokers {
     ) {
         let set = self.sets.get_mut(report.broker_name);
         if let Some(broker) = set.and_then(|set| set.get_mut(&report.broker_id)) {
-            broker.watch = Some(Watch {
+            broker.failover_watch = Some(FailoverWatch {
                 allowed_silence_ms,
                 connection,
                 closed_ms: None,
@@ -44,10 +45,10 @@ impl Brokers {
         }
     }
 
-    /// A connection has ended, on which a broker may have reported.
+    /// Records that a connection has closed, for any broker that sent its heartbeats on it.
     pub fn connection_closed(&mut self, connection: u64, now: i64) {
         let brokers = self.sets.values_mut().flat_map(BTreeMap::values_mut);
-        for watch in brokers.filter_map(|broker| broker.watch.as_mut()) {
+        for watch in brokers.filter_map(|broker| broker.failover_watch.as_mut()) {
             if watch.connection == connection {
                 watch.closed_ms = Some(now);
             }
@@ -58,30 +59,31 @@ impl Brokers {
     pub(super) fn can_fail_over(&self, set: &str) -> bool {
         let members = self.sets.get(set).into_iter().flat_map(BTreeMap::values);
         members
-            .filter(|broker| broker.watch.is_some() && !self.is_suspected(broker))
+            .filter(|broker| broker.failover_watch.is_some() && !self.is_suspected(broker))
             .count()
             > 1
     }
 
-    pub(super) fn watches_any(&self) -> bool {
+    pub(super) fn any_uses_quick_failover(&self) -> bool {
         self.sets
             .values()
             .flat_map(BTreeMap::values)
-            .any(|broker| broker.watch.is_some())
+            .any(|broker| broker.failover_watch.is_some())
     }
 
-    /// Only the time counts in which this name server has heard other brokers.
+    /// Whether a broker has been silent or disconnected for too long. Only time during which heartbeats of other
+    /// brokers arrived is counted.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
-        broker.watch.is_some_and(|watch| {
-            passed_since(broker.heard.at_ms) > watch.allowed_silence_ms
+        broker.failover_watch.is_some_and(|watch| {
+            passed_since(broker.heartbeat.at_ms) > watch.allowed_silence_ms
                 || watch
                     .closed_ms
                     .is_some_and(|closed| passed_since(closed) > RECONNECT_MS)
         })
     }
 
-    /// An election before the master's time of silence is over.
+    /// Elects a successor for a suspected or unhealthy master, before its heartbeat timeout.
     pub(super) fn replace_master_early(
         &self,
         set: &BrokerSet,
@@ -89,10 +91,10 @@ impl Brokers {
         now: i64,
     ) -> Option<Decision> {
         self.replace_suspect(set, brokers, now)
-            .or_else(|| self.replace_sick_master(set, brokers, now))
+            .or_else(|| self.replace_unhealthy_master(set, brokers, now))
     }
 
-    /// Whether any set waits for such an election.
+    /// Whether any broker set needs an early election.
     pub(super) fn is_election_due(&self, sets: &Sets, now: i64) -> bool {
         sets.iter().any(|(name, set)| {
             let brokers = self.sets.get(name);
@@ -108,24 +110,25 @@ impl Brokers {
         now: i64,
     ) -> Option<Decision> {
         let master = brokers.get(&set.master?)?;
-        // A broker that has just started would wait for the long lease.
-        let has_restarted =
-            master.watch.is_some() && master.heard.has_lost_role(set) && !master.heard.leaving;
+        // Replace a restarted master too: if re-elected, it would first have to wait out the long lease.
+        let has_restarted = master.failover_watch.is_some()
+            && master.heartbeat.has_lost_role(set)
+            && !master.heartbeat.leaving;
         if !has_restarted && !self.is_suspected(master) {
             return None;
         }
-        let others: Vec<_> = living(set, brokers, now)
+        let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // A slave that is out for its slow disk keeps copying, and is in sync as soon as it is needed.
-        let has_spare =
-            others.len() > 1 && others.iter().any(|(_, slave)| slave.condition.is_slow(now));
+        // A slave that left the in-sync set for its slow disk keeps replicating, and rejoins as soon as it is needed.
+        let has_standby =
+            others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others
             .iter()
-            .map(|(id, slave)| (*id, &slave.heard))
+            .map(|(id, slave)| (*id, &slave.heartbeat))
             .collect();
-        let decision = next(set, &others, None);
-        matches!(&decision, Decision::Elect { in_sync, may_lose: false, .. } if in_sync.len() > 1 || has_spare)
+        let decision = elect_successor(set, &others, None);
+        matches!(&decision, Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby)
             .then_some(decision)
     }
 }
@@ -179,7 +182,7 @@ mod tests {
             .unwrap()
             .get_mut(&0)
             .unwrap()
-            .watch = None;
+            .failover_watch = None;
         assert!(!scene.elects_after(&[1, 2], 0..=4000));
     }
 

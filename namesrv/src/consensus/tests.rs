@@ -18,8 +18,8 @@ use serde_json::json;
 use super::Types;
 use super::disk::{Folder, LogFile};
 use super::log::{Content, IfCorrupt, Log, LogError, Record};
-use super::payload::{Agreed, AnyCommand};
-use super::storage::{Machine, Storage};
+use super::payload::{AnyCommand, CommittedState};
+use super::storage::{StateMachine, Storage};
 
 #[derive(Debug)]
 struct SimulatedFolder(SimulatedDisk);
@@ -57,7 +57,7 @@ impl LogFile for Arc<dyn DiskFile> {
         self.write_all_at(bytes, offset)
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
+    fn truncate(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
 
@@ -91,10 +91,10 @@ fn storage(log: Arc<Log>) -> Storage {
 
 struct Plain;
 
-impl StoreBuilder<Types, Storage, Machine> for Plain {
-    async fn build(&self) -> Result<((), Storage, Machine), StorageError<u64>> {
+impl StoreBuilder<Types, Storage, StateMachine> for Plain {
+    async fn build(&self) -> Result<((), Storage, StateMachine), StorageError<u64>> {
         let log = Arc::new(open(&disk()).unwrap());
-        Ok(((), storage(log.clone()), Machine::new(log)))
+        Ok(((), storage(log.clone()), StateMachine::new(log)))
     }
 }
 
@@ -163,9 +163,9 @@ impl RaftLogStorage<Types> for Rebooting {
 
 struct WithCuts;
 
-impl StoreBuilder<Types, Rebooting, Machine> for WithCuts {
-    async fn build(&self) -> Result<((), Rebooting, Machine), StorageError<u64>> {
-        let machine = Machine::new(Arc::new(open(&disk()).unwrap()));
+impl StoreBuilder<Types, Rebooting, StateMachine> for WithCuts {
+    async fn build(&self) -> Result<((), Rebooting, StateMachine), StorageError<u64>> {
+        let machine = StateMachine::new(Arc::new(open(&disk()).unwrap()));
         Ok(((), Rebooting(Arc::new(Mutex::new(disk()))), machine))
     }
 }
@@ -296,7 +296,7 @@ fn snapshot(index: u64) -> Record {
         last_log_id: Some(log_id(index)),
         ..Default::default()
     };
-    Record::Snapshot(meta, Agreed::default())
+    Record::Snapshot(meta, CommittedState::default())
 }
 
 #[tokio::test]
@@ -342,7 +342,7 @@ fn commands_and_snapshots_have_their_released_bytes_until_there_is_a_catalog() {
         &format!("[{{}},{CATALOGS}]"),
         &format!("[{SETS},{CATALOGS}]"),
     ] {
-        let agreed: Agreed = serde_json::from_str(text).unwrap();
+        let agreed: CommittedState = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&agreed).unwrap(), text);
         let earlier_release = serde_json::from_str::<super::state::Sets>(text);
         assert_eq!(earlier_release.is_err(), agreed.catalogs.is_used());

@@ -191,7 +191,7 @@ impl State {
             || self
                 .consensus
                 .as_ref()
-                .is_some_and(|consensus| consensus.doubts_any_set());
+                .is_some_and(|consensus| consensus.has_sets_in_doubt());
         for (name, data) in sets {
             let members = self
                 .view

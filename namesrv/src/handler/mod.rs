@@ -190,7 +190,8 @@ impl State {
     fn sends_away(&self, request: &Command, connection: &Connection) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             request.code == request::GET_ROUTEINFO_BY_TOPIC
-                && consensus.doubts(&self.view, request.ext.get("topic").unwrap_or_default())
+                && consensus
+                    .is_route_in_doubt(&self.view, request.ext.get("topic").unwrap_or_default())
                 && !self.registered.contains_key(&connection.id())
         })
     }
@@ -342,13 +343,13 @@ impl Service for Handler {
     fn request(&self, session: &mut Session, request: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
         if let Some(consensus) = &state.consensus
-            && Consensus::answers(request.code)
+            && Consensus::handles(request.code)
         {
             return match state.check_access(&request, answers.connection()) {
                 Err(Refusal::With(code, remark)) => answers.refuse(request.id(), code, &remark),
                 _ => {
                     let change = state.audit(&request, answers.connection());
-                    consensus.take(request, change, answers);
+                    consensus.spawn_request(request, change, answers);
                 }
             };
         }

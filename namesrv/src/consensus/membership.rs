@@ -1,5 +1,10 @@
-//! Forms the Raft group from `controllerDLegerPeers`, once all peers are reachable and have the same list. This
-//! prevents two separate groups. Afterwards the leader keeps the voters in line with that list.
+//! Runs a name server's Raft member: bootstrap, membership changes, and the loop in which the leader commits elections
+//! of broker masters.
+//!
+//! The group is bootstrapped from `controllerDLegerPeers` only once all peers are reachable and have the same list,
+//! which prevents two separate groups. Afterwards the leader keeps the voters in line with that list. A *slot* is an id
+//! in the list, such as `n0`. A name server that has lost its log returns to its slot under a new Raft id,
+//! an *incarnation*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -18,35 +23,36 @@ use super::payload::AnyCommand;
 use super::peers::ServerId;
 use super::state::{Change, Command};
 use super::storage::Storage;
-use super::{Consensus, Ending, Server, Types, timing};
+use super::{Consensus, Ending, ServerIdentity, Types, raft_config};
 
 /// Interval at which the leader commits changes and each name server checks the membership.
-pub(super) const ROUND: Duration = Duration::from_millis(500);
-/// A report begins the next round early, but each round looks at all sets.
-const SHORTEST_ROUND: Duration = Duration::from_millis(25);
+pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// A broker's heartbeat starts the next round early, but no sooner than this, because each round checks all broker
+/// sets.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout for committing one change.
-pub(super) const CHANGE_TIME: Duration = Duration::from_secs(5);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a new name server to copy the log.
-const JOIN_TIME: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Metrics = RaftMetrics<u64, Server>;
+type Metrics = RaftMetrics<u64, ServerIdentity>;
 
 /// Logs a new error once it has lasted two rounds, since peers may start a moment later.
 #[derive(Default)]
-struct Told {
+struct ProblemLogger {
     last: Option<String>,
-    told: Option<String>,
+    logged: Option<String>,
 }
 
-impl Told {
-    fn tell(&mut self, trouble: Option<String>) {
-        if trouble.is_none() || trouble == self.last && trouble != self.told {
-            if let Some(trouble) = &trouble {
-                tracing::warn!("name servers do not agree yet: {trouble}");
+impl ProblemLogger {
+    fn record(&mut self, problem: Option<String>) {
+        if problem.is_none() || problem == self.last && problem != self.logged {
+            if let Some(problem) = &problem {
+                tracing::warn!("name servers do not agree yet: {problem}");
             }
-            self.told.clone_from(&trouble);
+            self.logged.clone_from(&problem);
         }
-        self.last = trouble;
+        self.last = problem;
     }
 }
 
@@ -56,9 +62,9 @@ impl Consensus {
         let ending = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            ending = self.renew_when_unfit() => ending,
+            ending = self.renew_when_needed() => ending,
             ending = self.end_if_foreign() => ending,
-            reason = self.take_part() => Ending::of_store(reason),
+            reason = self.run_raft() => Ending::storage_failure(reason),
             () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
         };
@@ -71,32 +77,33 @@ impl Consensus {
 
     /// Whether this name server has a vote in a group that is not changing its voters.
     pub(crate) fn is_voter(&self) -> bool {
-        let known = self.machine.membership();
-        let members = known.membership();
-        members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.member)
+        let membership = self.machine.membership();
+        let members = membership.membership();
+        members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.raft_id)
     }
 
     /// What keeps the members of the group from matching the list of peers.
-    pub(crate) fn formation_problem(&self) -> Option<String> {
-        self.formation_problem.lock().clone()
+    pub(crate) fn membership_problem(&self) -> Option<String> {
+        self.membership_problem.lock().clone()
     }
 
-    /// Returns the reason if Raft ends.
-    async fn take_part(&self) -> String {
-        let mut told = Told::default();
-        while let Err(trouble) = self.check_alone().await {
-            told.tell(Some(trouble));
-            tokio::time::sleep(ROUND).await;
+    /// Starts Raft and its background loops. Returns the reason if Raft stops.
+    async fn run_raft(&self) -> String {
+        let mut logger = ProblemLogger::default();
+        while let Err(problem) = self.check_id_is_unique().await {
+            logger.record(Some(problem));
+            tokio::time::sleep(ROUND_INTERVAL).await;
         }
-        // Raft takes all that was read from the log for durable, which it is only when the file has been replaced.
-        if self.lack_of_room().is_some()
+        // Raft assumes that everything read from the log is durable. That holds only once the file has been rewritten,
+        // which a full disk has postponed.
+        if self.disk_full_problem().is_some()
             && let Err(error) = super::storage::write(&self.log, Vec::new(), true).await
         {
             return error.to_string();
         }
         let started = Raft::new(
-            self.member,
-            Arc::new(timing()),
+            self.raft_id,
+            Arc::new(raft_config()),
             self.network.clone(),
             Storage {
                 log: self.log.clone(),
@@ -108,64 +115,70 @@ impl Consensus {
             Ok(raft) => raft,
             Err(error) => return error.to_string(),
         };
-        // Until Raft's task has run, its metrics name no members, as if the log were empty. It answers only afterwards.
+        // Wait for Raft's task to answer a request. Until it has run, its metrics list no members, as if the log were
+        // empty.
         if let Err(error) = raft.with_raft_state(|_| ()).await {
             return error.to_string();
         }
         let raft = self.raft.get_or_init(|| raft);
         tokio::select! {
-            reason = self.make_rounds(raft) => reason,
-            never = self.keep_membership(raft, told) => match never {},
+            reason = self.run_rounds(raft) => reason,
+            never = self.maintain_membership(raft, logger) => match never {},
             never = self.limit_log_size(raft) => match never {},
             never = self.campaign(raft) => match never {},
         }
     }
 
-    /// Runs beside the rounds, because masters must be elected while a new name server copies the log.
-    async fn keep_membership(&self, raft: &Raft<Types>, mut told: Told) -> Infallible {
+    /// Runs concurrently with `run_rounds`, because masters must be elected even while a new name server copies the
+    /// log.
+    async fn maintain_membership(
+        &self,
+        raft: &Raft<Types>,
+        mut logger: ProblemLogger,
+    ) -> Infallible {
         loop {
-            let now = raft.metrics().borrow().clone();
-            let problem = self.form(raft, &now).await.err();
-            self.formation_problem.lock().clone_from(&problem);
-            told.tell(problem);
-            tokio::time::sleep(ROUND).await;
+            let metrics = raft.metrics().borrow().clone();
+            let problem = self.reconcile_membership(raft, &metrics).await.err();
+            self.membership_problem.lock().clone_from(&problem);
+            logger.record(problem);
+            tokio::time::sleep(ROUND_INTERVAL).await;
         }
     }
 
-    async fn make_rounds(&self, raft: &Raft<Types>) -> String {
+    async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
-            let now = metrics.borrow_and_update().clone();
-            if let Err(error) = &now.running_state {
+            let current = metrics.borrow_and_update().clone();
+            if let Err(error) = &current.running_state {
                 return error.to_string();
             }
-            if now.current_leader != leader {
-                leader = now.current_leader;
-                match leader.map(ServerId::of_member) {
+            if current.current_leader != leader {
+                leader = current.current_leader;
+                match leader.map(ServerId::from_raft_id) {
                     Some(id) => tracing::info!("{id} leads the name servers"),
                     None => tracing::warn!("no name server leads the others"),
                 }
             }
-            if leader == Some(self.member) && self.lack_of_room().is_none() {
-                self.write_news(raft).await;
+            if leader == Some(self.raft_id) && self.disk_full_problem().is_none() {
+                self.commit_pending_commands(raft).await;
             } else {
-                let (now, mut brokers) = (self.now_ms(), self.brokers.lock());
-                self.machine.read(|sets| brokers.learn(sets, now));
+                let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
+                self.machine.read(|sets| brokers.learn(sets, now_ms));
             }
-            tokio::time::sleep(SHORTEST_ROUND).await;
-            let _ = timeout(ROUND, self.has_report.notified()).await;
+            tokio::time::sleep(MIN_ROUND_INTERVAL).await;
+            let _ = timeout(ROUND_INTERVAL, self.heartbeat_received.notified()).await;
         }
     }
 
-    /// Another process with the same id would vote too.
-    async fn check_alone(&self) -> Result<(), String> {
+    /// Fails if another process runs with this name server's id, because both would vote.
+    async fn check_id_is_unique(&self) -> Result<(), String> {
         let (id, addr) = (self.id, self.peers.addr(self.id).unwrap_or_default());
         match self.network.hello(id).await {
-            Ok(hello) if hello.run == self.run => Ok(()),
+            Ok(hello) if hello.run == self.run_id => Ok(()),
             Ok(_) => Err(format!(
                 "another name server answers at {addr}, which controllerDLegerPeers gives for {id}, this one; correct the address, or controllerDLegerSelfId of one of them"
             )),
-            Err(super::network::Trouble::Refused(reason)) => Err(format!("{addr}: {reason}")),
+            Err(super::network::PeerCallError::Refused(reason)) => Err(format!("{addr}: {reason}")),
             // Some machines cannot reach themselves by the address that others use.
             Err(error) => {
                 tracing::warn!(
@@ -177,27 +190,31 @@ impl Consensus {
     }
 
     /// Makes the group's membership match the peer list. An error says what prevents that.
-    async fn form(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
-        let known = &now.membership_config;
-        if known.voter_ids().next().is_none() {
-            return self.found_or_join(raft, now).await;
+    async fn reconcile_membership(
+        &self,
+        raft: &Raft<Types>,
+        metrics: &Metrics,
+    ) -> Result<(), String> {
+        let membership = &metrics.membership_config;
+        if membership.voter_ids().next().is_none() {
+            return self.bootstrap_or_join(raft, metrics).await;
         }
-        if now.current_leader == Some(self.member) {
-            return self.keep_voters(raft, now).await;
+        if metrics.current_leader == Some(self.raft_id) {
+            return self.reconcile_voters(raft, metrics).await;
         }
-        // No leader sends anything to a member that was replaced.
+        // A member that no leader has contacted may have been replaced, so ask the peers.
         if !self.has_had_leader.load(Ordering::Relaxed)
-            && let Ok(hellos) = self.ask_all().await
-            && let Some(cause) = self.check_slot(known, &hellos)
+            && let Ok(hellos) = self.hello_all().await
+            && let Some(cause) = self.check_slot(membership, &hellos)
         {
-            self.unfit.send_replace(Some(cause));
+            self.rejoin_reason.send_replace(Some(cause));
         }
         Ok(())
     }
 
-    /// On a name server with an empty log.
-    async fn found_or_join(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
-        let hellos = self.ask_all().await?;
+    /// On a name server with an empty log: bootstraps the group if all peers are new, or else waits to be added.
+    async fn bootstrap_or_join(&self, raft: &Raft<Types>, metrics: &Metrics) -> Result<(), String> {
+        let hellos = self.hello_all().await?;
         let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
         let Some(members) = groups.find(|members| !members.is_empty()) else {
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
@@ -208,19 +225,19 @@ impl Consensus {
             }
             // All peers are new, so one of them initialises the group.
             if self.peers.ids().next() == Some(self.id) {
-                let begun = raft.initialize(members_in(&hellos)).await;
-                begun.map_err(|error| error.to_string())?;
+                let initialized = raft.initialize(members_in(&hellos)).await;
+                initialized.map_err(|error| error.to_string())?;
                 tracing::info!("the name servers {} agree from now on", self.peers);
             }
             return Ok(());
         };
-        if let Some(cause) = self.check_slot(&now.membership_config, &hellos) {
-            self.unfit.send_replace(Some(cause));
+        if let Some(cause) = self.check_slot(&metrics.membership_config, &hellos) {
+            self.rejoin_reason.send_replace(Some(cause));
             return Ok(());
         }
         let has_predecessor = members
             .iter()
-            .any(|(id, server)| ServerId::of_member(*id) == self.id && *server != self.own);
+            .any(|(id, server)| ServerId::from_raft_id(*id) == self.id && *server != self.identity);
         if !has_predecessor {
             // The leader will add this name server.
             return Ok(());
@@ -237,41 +254,48 @@ impl Consensus {
         ))
     }
 
-    /// On the leader.
-    async fn keep_voters(&self, raft: &Raft<Types>, now: &Metrics) -> Result<(), String> {
-        let members = now.membership_config.membership();
-        let slots: BTreeSet<ServerId> = members.voter_ids().map(ServerId::of_member).collect();
-        // A change has two steps. A leader that was lost after the first has left the old and the new voters.
+    /// On the leader: starts a membership change if the voters differ from the peer list.
+    async fn reconcile_voters(&self, raft: &Raft<Types>, metrics: &Metrics) -> Result<(), String> {
+        let members = metrics.membership_config.membership();
+        let slots: BTreeSet<ServerId> = members.voter_ids().map(ServerId::from_raft_id).collect();
+        // A leader that failed in the middle of a membership change has left a joint configuration.
         let is_joint = members.get_joint_config().len() > 1;
         if is_joint || slots != self.peers.ids().collect() {
-            return self.change(raft, now, &self.ask_all().await?).await;
+            return self
+                .change_voters(raft, metrics, &self.hello_all().await?)
+                .await;
         }
-        // A voter that refuses its requests may have a successor. That one is merely down is logged already.
-        if members.voter_ids().any(|id| self.network.is_silent(id))
-            && let Ok(hellos) = self.ask_all().await
+        // A voter whose requests fail may have a new incarnation. Errors are ignored here, because a voter that is
+        // merely down is already logged.
+        if members
+            .voter_ids()
+            .any(|id| self.network.is_unresponsive(id))
+            && let Ok(hellos) = self.hello_all().await
             && members_in(&hellos).into_keys().ne(members.voter_ids())
         {
-            return self.change(raft, now, &hellos).await;
+            return self.change_voters(raft, metrics, &hellos).await;
         }
         Ok(())
     }
 
     /// Asks all name servers of the list, this one too.
-    async fn ask_all(&self) -> Result<BTreeMap<ServerId, Hello>, String> {
+    async fn hello_all(&self) -> Result<BTreeMap<ServerId, Hello>, String> {
         let mut hellos = BTreeMap::new();
         for (id, addr) in self.peers.iter() {
             let hello = self
                 .network
                 .hello(id)
                 .await
-                .map_err(|trouble| match trouble {
-                    super::network::Trouble::Call(_) => format!("{id} does not answer at {addr}"),
-                    trouble => format!("{id} at {addr}: {trouble}"),
+                .map_err(|problem| match problem {
+                    super::network::PeerCallError::Call(_) => {
+                        format!("{id} does not answer at {addr}")
+                    }
+                    problem => format!("{id} at {addr}: {problem}"),
                 })?;
-            let own = self.peers.to_string();
-            if hello.peers != own {
+            let local_peers = self.peers.to_string();
+            if hello.peers != local_peers {
                 return Err(format!(
-                    "controllerDLegerPeers is {} at {id}, and {own} here; make it the same everywhere",
+                    "controllerDLegerPeers is {} at {id}, and {local_peers} here; make it the same everywhere",
                     hello.peers
                 ));
             }
@@ -284,18 +308,19 @@ impl Consensus {
     }
 
     /// On the leader: changes the membership to match the peer list.
-    async fn change(
+    async fn change_voters(
         &self,
         raft: &Raft<Types>,
-        now: &Metrics,
+        metrics: &Metrics,
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
         if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
             check_incarnations(hellos)?;
         }
-        let members = now.membership_config.membership();
-        // No catalog may begin between this check and the admission.
+        let members = metrics.membership_config.membership();
+        // No catalog (of cluster settings) may be created between checking that all peers support catalogs and adding
+        // them.
         let paused = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
@@ -307,7 +332,7 @@ impl Consensus {
             if members.get_node(id) == Some(server) {
                 continue;
             }
-            let slot = ServerId::of_member(*id);
+            let slot = ServerId::from_raft_id(*id);
             let elsewhere = hellos.get(&slot).and_then(|hello| hello.members.as_ref());
             if elsewhere.is_some_and(|all| !all.is_empty()) {
                 return Err(format!(
@@ -317,16 +342,16 @@ impl Consensus {
             if *id == slot.0
                 && members
                     .nodes()
-                    .any(|(other, _)| ServerId::of_member(*other) == slot)
+                    .any(|(other, _)| ServerId::from_raft_id(*other) == slot)
             {
                 check_incarnations(hellos)?;
                 return Err(format!(
                     "{slot} has lost its store, and has yet to begin a new one"
                 ));
             }
-            let joined = timeout(JOIN_TIME, raft.add_learner(*id, server.clone(), false)).await;
+            let joined = timeout(JOIN_TIMEOUT, raft.add_learner(*id, server.clone(), false)).await;
             joined
-                .map_err(|late| late.to_string())?
+                .map_err(|elapsed| elapsed.to_string())?
                 .map_err(|error| error.to_string())?;
         }
         drop(paused);
@@ -334,7 +359,7 @@ impl Consensus {
             .keys()
             .filter(|id| !members.voter_ids().any(|voter| voter == **id))
         {
-            self.wait_for_copy(raft, *id).await?;
+            self.wait_for_learner(raft, *id).await?;
         }
         let lost_learners: BTreeSet<u64> = members
             .learner_ids()
@@ -345,68 +370,74 @@ impl Consensus {
         for change in removal.into_iter().chain([ChangeMembers::ReplaceAllVoters(
             servers.into_keys().collect(),
         )]) {
-            let changed = timeout(JOIN_TIME, raft.change_membership(change, false)).await;
+            let changed = timeout(JOIN_TIMEOUT, raft.change_membership(change, false)).await;
             changed
-                .map_err(|late| late.to_string())?
+                .map_err(|elapsed| elapsed.to_string())?
                 .map_err(|error| error.to_string())?;
         }
         tracing::info!("the name servers {} agree from now on", self.peers);
         Ok(())
     }
 
-    /// A voter that lacks the log would hold up all commits. To openraft, a short log is copied at once, whatever its size.
-    async fn wait_for_copy(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
+    /// Waits until a learner has the whole log, because a voter without it would stall commits. openraft's own wait
+    /// counts entries, and so ignores a few large ones.
+    async fn wait_for_learner(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
         let last = self.log.read(Content::last);
-        let has_log = |now: &Metrics| {
-            // Without the lead there is nothing to wait for, and the next step fails.
-            now.replication
+        let has_log = |metrics: &Metrics| {
+            // If the leadership is lost, stop waiting: the next step fails anyway.
+            metrics
+                .replication
                 .as_ref()
                 .is_none_or(|copied| copied.get(&learner) >= Some(&last))
         };
         let copied = raft
-            .wait(Some(JOIN_TIME))
+            .wait(Some(JOIN_TIMEOUT))
             .metrics(has_log, "a learner")
             .await;
         copied.map(drop).map_err(|_| {
             format!(
                 "{} has not copied the log yet",
-                ServerId::of_member(learner)
+                ServerId::from_raft_id(learner)
             )
         })
     }
 
-    fn news(&self) -> Vec<Command> {
-        let (now, mut brokers) = (self.now_ms(), self.brokers.lock());
+    fn pending_commands(&self) -> Vec<Command> {
+        let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.machine
-            .read(|sets| brokers.news(sets, now, 0, self.unclean))
+            .read(|sets| brokers.news(sets, now_ms, 0, self.unclean))
     }
 
-    /// The leader makes one change.
+    /// On the leader: commits one command.
     pub(super) async fn write(&self, command: Command) -> Result<(), Refusal> {
         let Some(raft) = self.raft.get() else {
             return refuse("this name server is starting");
         };
         let text = describe(&command);
-        let written = timeout(CHANGE_TIME, raft.client_write(AnyCommand::Set(command))).await??;
+        let written =
+            timeout(COMMIT_TIMEOUT, raft.client_write(AnyCommand::Set(command))).await??;
         written.data?;
         tracing::info!("{text}");
         Ok(())
     }
 
     /// On the leader: commits the changes that follow from the brokers' reports.
-    async fn write_news(&self, raft: &Raft<Types>) {
-        let news = self.news();
-        // The master that a foreign group elects would depose the real one.
-        if news.is_empty() || self.is_minority_of(0) && self.find_rival().await.is_some() {
+    async fn commit_pending_commands(&self, raft: &Raft<Types>) {
+        let commands = self.pending_commands();
+        // If this group is a stray minority, a master that it elects would depose the one that the real group has
+        // elected.
+        if commands.is_empty()
+            || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
+        {
             return;
         }
-        for command in news {
+        for command in commands {
             let text = describe(&command);
-            match timeout(CHANGE_TIME, raft.client_write(AnyCommand::Set(command))).await {
+            match timeout(COMMIT_TIMEOUT, raft.client_write(AnyCommand::Set(command))).await {
                 Ok(Ok(written)) => match written.data {
                     Ok(()) => tracing::info!("{text}"),
-                    // The next round sees the state that made it void.
-                    Err(void) => tracing::debug!("{text}: {void}"),
+                    // The command was based on stale state. The next round decides again.
+                    Err(error) => tracing::debug!("{text}: {error}"),
                 },
                 // This name server lost the leadership or the quorum.
                 Ok(Err(_)) | Err(_) => return,
@@ -416,14 +447,14 @@ impl Consensus {
 }
 
 /// The members that answer in the slots now.
-fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, Server> {
+fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentity> {
     let members = hellos
         .iter()
         .map(|(slot, hello)| (hello.member(*slot), hello.server.clone()));
     members.collect()
 }
 
-/// Earlier releases find no address for the id of an incarnation.
+/// Fails if a peer runs a release that cannot map an incarnation's Raft id to an address.
 fn check_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
     match hellos.iter().find(|(_, hello)| hello.member.is_none()) {
         Some((id, _)) => Err(format!(

@@ -1,21 +1,28 @@
-//! Derives commands from the brokers' reports: changes of members, in-sync sets and masters.
+//! Derives Raft commands from the brokers' heartbeats and from administrators' requests. The commands change the
+//! members, the in-sync set or the master of a broker set (the brokers that replicate one log).
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
 use minimq_protocol::internal::epoch::next_generation;
 
-use super::decide::{Decision, Heartbeat, Times, decide, first};
-use super::heard::{Broker, Brokers, RequestedMaster};
+use super::decide::{Decision, ElectionTimes, Heartbeat, decide, elect_first};
+use super::heartbeats::{Broker, Brokers, RequestedMaster};
 use super::state::{BrokerSet, Change, Command, Member, Sets};
 
-/// A master that does not hand over in this time keeps its place.
-const HAND_OVER_MS: i64 = 10_000;
+/// An administrator's request for another master expires if the current master has not handed over within this time.
+const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
     /// The changes that the leader must commit: new members, proposed in-sync sets, and successors of lost masters.
     /// `listening`: when this name server began to receive reports.
-    pub fn news(&mut self, sets: &Sets, now: i64, listening: i64, unclean: bool) -> Vec<Command> {
+    pub fn news(
+        &mut self,
+        sets: &Sets,
+        now: i64,
+        listening_since: i64,
+        unclean: bool,
+    ) -> Vec<Command> {
         self.learn(sets, now);
         let unknown = BrokerSet::default();
         let mut commands = Vec::new();
@@ -27,53 +34,57 @@ impl Brokers {
                 version: set.version,
                 change,
             };
-            let others_had_time = now - listening > self.silence_ms;
-            let there = brokers.iter().filter(|(_, broker)| broker.is_there(now));
-            let joining = there
+            let is_warmed_up = now - listening_since > self.heartbeat_timeout_ms;
+            let alive = brokers.iter().filter(|(_, broker)| broker.is_alive(now));
+            let joining = alive
                 .clone()
-                .filter_map(|(id, broker)| broker.joins(*id, set, others_had_time));
+                .filter_map(|(id, broker)| broker.membership_change(*id, set, is_warmed_up));
             let before = commands.len();
             commands.extend(joining.map(command));
             if commands.len() > before {
                 // The next round decides on the new members.
                 continue;
             }
-            let wanted = there
+            let proposed = alive
                 .clone()
-                .find_map(|(id, broker)| broker.proposes(*id, set));
-            if let Some(change) = wanted {
+                .find_map(|(id, broker)| broker.in_sync_change(*id, set));
+            if let Some(change) = proposed {
                 commands.push(command(change));
                 continue;
             }
-            let heard = brokers
+            let heartbeats = brokers
                 .iter()
-                .map(|(id, broker)| (*id, &broker.heard))
+                .map(|(id, broker)| (*id, &broker.heartbeat))
                 .collect();
-            let times = Times {
+            let times = ElectionTimes {
                 now,
-                listening,
-                silence: self.silence_ms,
-                elected: self.epochs.get(name).map_or(now, |known| known.1),
+                listening_since,
+                heartbeat_timeout: self.heartbeat_timeout_ms,
+                elected_at: self.epochs.get(name).map_or(now, |known| known.1),
             };
-            let wanted = self.wanted.get(name).filter(|wanted| now < wanted.until_ms);
-            let wanted = wanted.and_then(|wanted| wanted.id);
+            let requested = self
+                .requested_masters
+                .get(name)
+                .filter(|requested| now < requested.until_ms);
+            let requested = requested.and_then(|requested| requested.id);
             let early = self
                 .replace_master_early(set, brokers, now)
                 .or_else(|| self.elect_first_of_whole_set(set, brokers, now))
-                .filter(|_| wanted.is_none());
-            let decision = early.unwrap_or_else(|| decide(set, &heard, times, (wanted, unclean)));
-            let trouble = match decision {
+                .filter(|_| requested.is_none());
+            let decision =
+                early.unwrap_or_else(|| decide(set, &heartbeats, times, (requested, unclean)));
+            let no_master_reason = match decision {
                 Decision::Elect {
                     master,
                     in_sync,
-                    may_lose,
+                    may_lose_messages,
                 } => {
-                    if may_lose {
+                    if may_lose_messages {
                         tracing::error!(
                             "broker {name} with brokerId={master} becomes master though it may lack acknowledged messages"
                         );
                     }
-                    let epoch = next_epoch(set, &heard, may_lose && unclean);
+                    let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
                     commands.push(command(Change::Elect {
                         epoch,
                         master,
@@ -82,22 +93,23 @@ impl Brokers {
                     None
                 }
                 Decision::Wait => None,
-                Decision::Nobody(why) => Some(why),
+                Decision::NoCandidate(why) => Some(why),
             };
-            if self.troubles.get(name).copied() != trouble {
-                match trouble {
+            if self.no_master_reasons.get(name).copied() != no_master_reason {
+                match no_master_reason {
                     Some(why) => {
                         tracing::error!("broker set {name} has no master: {why}");
-                        self.troubles.insert(name.clone(), why);
+                        self.no_master_reasons.insert(name.clone(), why);
                     }
-                    None => _ = self.troubles.remove(name),
+                    None => _ = self.no_master_reasons.remove(name),
                 }
             }
         }
         commands
     }
 
-    /// The first election waits for members with longer logs, unless all have reported.
+    /// Holds a set's first election as soon as all expected members have reported. Otherwise that election waits, in
+    /// case a member with a longer log appears.
     fn elect_first_of_whole_set(
         &self,
         set: &BrokerSet,
@@ -106,14 +118,14 @@ impl Brokers {
     ) -> Option<Decision> {
         let size = self.set_size.filter(|_| set.epoch == 0)?;
         let is_member = |id: &i64, broker: &Broker| {
-            set.members.get(id) == Some(&broker.member) && !broker.heard.leaving
+            set.members.get(id) == Some(&broker.member) && !broker.heartbeat.leaving
         };
-        let there = brokers
+        let alive = brokers
             .iter()
-            .filter(|(id, broker)| broker.is_there(now) && is_member(id, broker));
-        let there: BTreeMap<i64, &Heartbeat> =
-            there.map(|(id, broker)| (*id, &broker.heard)).collect();
-        (there.len() >= size).then(|| first(&there))
+            .filter(|(id, broker)| broker.is_alive(now) && is_member(id, broker));
+        let alive: BTreeMap<i64, &Heartbeat> =
+            alive.map(|(id, broker)| (*id, &broker.heartbeat)).collect();
+        (alive.len() >= size).then(|| elect_first(&alive))
     }
 }
 
@@ -127,15 +139,15 @@ pub(super) enum NotElected {
     #[error(
         "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged journal, or lacks the users of its set"
     )]
-    Away(i64),
+    Unavailable(i64),
     #[error(
         "the broker with brokerId={0} lacks acknowledged messages: use --force to elect it nevertheless, and lose those"
     )]
-    Lacks(i64),
+    LacksMessages(i64),
     #[error(
         "no other broker has all acknowledged messages. Name one with -b HOST:PORT and use --force to lose those that it lacks"
     )]
-    Nobody,
+    NoCandidate,
 }
 
 /// Why a broker is not removed from its set.
@@ -150,16 +162,17 @@ pub(super) enum NotRemoved {
     #[error(
         "the broker with brokerId={0} at {1} still reports to the name servers: stop it, and wait 5 s"
     )]
-    IsHeard(i64, String),
+    StillAlive(i64, String),
     #[error(
         "this name server has just started, and cannot tell yet which brokers run: try again in 5 s"
     )]
-    Early,
+    JustStarted,
 }
 
 impl Brokers {
-    /// An administrator wants another master. It is elected when the present one has handed over, or is lost; with `force`, and in
-    /// a set that had no master yet, there is a command to write at once.
+    /// Handles an administrator's request for another master. Normally returns `None`, and the election follows once
+    /// the current master has handed over or is lost. With `force`, or if the set has never had a master, returns a
+    /// command to commit at once.
     pub(super) fn elect(
         &mut self,
         sets: &Sets,
@@ -172,23 +185,29 @@ impl Brokers {
         let brokers = self.sets.get(name).ok_or_else(unknown)?;
         let can_lead = |id: i64| {
             let broker = brokers.get(&id);
-            broker.is_some_and(|b| b.is_there(now) && b.heard.electable && !b.heard.leaving)
+            broker.is_some_and(|broker| {
+                broker.is_alive(now) && broker.heartbeat.electable && !broker.heartbeat.leaving
+            })
         };
         let is_new = set.epoch == 0;
-        let has_all = |id: i64| {
-            let is_intact = brokers.get(&id).is_some_and(|b| b.heard.intact);
+        let has_all_messages = |id: i64| {
+            let is_intact = brokers
+                .get(&id)
+                .is_some_and(|broker| broker.heartbeat.intact);
             is_new || is_intact && set.in_sync.contains(&id)
         };
         let master = set.master.filter(|master| can_lead(*master));
         match request.broker_id {
             Some(id) if master == Some(id) => return Err(NotElected::IsMaster(id)),
-            Some(id) if !can_lead(id) => return Err(NotElected::Away(id)),
-            Some(id) if !has_all(id) && !request.force => return Err(NotElected::Lacks(id)),
+            Some(id) if !can_lead(id) => return Err(NotElected::Unavailable(id)),
+            Some(id) if !has_all_messages(id) && !request.force => {
+                return Err(NotElected::LacksMessages(id));
+            }
             Some(_) => {}
             None => {
                 let mut others = set.in_sync.iter().filter(|id| set.master != Some(**id));
-                if !others.any(|id| can_lead(*id) && has_all(*id)) {
-                    return Err(NotElected::Nobody);
+                if !others.any(|id| can_lead(*id) && has_all_messages(*id)) {
+                    return Err(NotElected::NoCandidate);
                 }
             }
         }
@@ -196,26 +215,26 @@ impl Brokers {
             let others = set
                 .in_sync
                 .iter()
-                .filter(|id| can_lead(**id) && has_all(**id));
-            let others = others.filter(|_| has_all(master)).copied();
-            let heard = brokers.iter().map(|(id, broker)| (*id, &broker.heard));
+                .filter(|id| can_lead(**id) && has_all_messages(**id));
+            let others = others.filter(|_| has_all_messages(master)).copied();
+            let heartbeats = brokers.iter().map(|(id, broker)| (*id, &broker.heartbeat));
             return Ok(Some(Command {
                 set: name.to_owned(),
                 epoch: set.epoch,
                 version: set.version,
                 change: Change::Elect {
-                    epoch: next_epoch(set, &heard.collect(), request.force),
+                    epoch: next_epoch(set, &heartbeats.collect(), request.force),
                     master,
                     in_sync: others.chain([master]).collect(),
                 },
             }));
         }
-        let wanted = RequestedMaster {
+        let requested = RequestedMaster {
             id: request.broker_id,
-            instead: (set.master.unwrap_or(-1), set.epoch),
-            until_ms: now + HAND_OVER_MS,
+            replaces: (set.master.unwrap_or(-1), set.epoch),
+            until_ms: now + HANDOVER_TIMEOUT_MS,
         };
-        self.wanted.insert(name.to_owned(), wanted);
+        self.requested_masters.insert(name.to_owned(), requested);
         Ok(None)
     }
 
@@ -230,17 +249,17 @@ impl Brokers {
         let unknown = || NotRemoved::Unknown(name.to_owned(), id);
         let set = sets
             .get(name)
-            .filter(|set| set.has(id))
+            .filter(|set| set.has_member(id))
             .ok_or_else(unknown)?;
         let addr = set.members.get(&id).ok_or_else(unknown)?.addr.clone();
         if set.master == Some(id) {
             return Err(NotRemoved::IsMaster(id, addr));
         }
-        if self.is_there(name, id, now) {
-            return Err(NotRemoved::IsHeard(id, addr));
+        if self.is_alive(name, id, now) {
+            return Err(NotRemoved::StillAlive(id, addr));
         }
-        if now <= self.silence_ms {
-            return Err(NotRemoved::Early);
+        if now <= self.heartbeat_timeout_ms {
+            return Err(NotRemoved::JustStarted);
         }
         let member = Member::removed();
         Ok(Command {
@@ -251,7 +270,8 @@ impl Brokers {
         })
     }
 
-    /// Notes when this name server learns of an epoch. Followers do so too, since any of them may become leader.
+    /// Records when this name server first saw each set's current epoch. Followers do so too, since any of them may
+    /// become leader.
     pub fn learn(&mut self, sets: &Sets, now: i64) {
         for (name, set) in sets.iter() {
             let known = self
@@ -265,12 +285,12 @@ impl Brokers {
     }
 }
 
-/// The number of the next epoch: greater than any that a broker of the set has heard of. Only in a new generation do the other
-/// members give up confirmed messages that the master lacks.
-fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heartbeat>, is_loss_chosen: bool) -> i64 {
-    let newest = heard.values().map(|heard| heard.newest_epoch);
+/// The next epoch: greater than any that a broker of the set has seen. With `accepts_loss` it starts a new generation
+/// of epochs, which alone allows the other members to discard confirmed messages that the new master lacks.
+fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
+    let newest = heartbeats.values().map(|heartbeat| heartbeat.newest_epoch);
     let newest = newest.fold(set.epoch, i64::max);
-    if is_loss_chosen {
+    if accepts_loss {
         next_generation(newest)
     } else {
         newest.saturating_add(1)
@@ -278,11 +298,12 @@ fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heartbeat>, is_loss_chosen
 }
 
 impl Broker {
-    /// A new store replaces a member only after that member has had time to report.
-    fn joins(&self, id: i64, set: &BrokerSet, others_had_time: bool) -> Option<Change> {
+    /// The change that adds or updates this broker as a member, if needed. A new store replaces a member only after
+    /// that member has had time to report.
+    fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
-            || known.is_some_and(|known| known.store != self.member.store) && !others_had_time
+            || known.is_some_and(|known| known.store != self.member.store) && !is_warmed_up
         {
             return None;
         }
@@ -292,17 +313,17 @@ impl Broker {
 
     /// Handles the master's proposal of an in-sync set. The master proposes once for each version and then waits, so
     /// the version increases even if the proposal is rejected.
-    fn proposes(&self, id: i64, set: &BrokerSet) -> Option<Change> {
-        let (version, wanted) = self.proposal.as_ref()?;
+    fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
+        let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);
         let is_current = member.is_some_and(|member| member.store == self.member.store)
             && set.master == Some(id)
-            && (self.heard.epoch, *version) == (set.epoch, set.version);
-        if !is_current || *wanted == set.in_sync {
+            && (self.heartbeat.epoch, *version) == (set.epoch, set.version);
+        if !is_current || *proposed == set.in_sync {
             return None;
         }
-        let mut in_sync = wanted.clone();
-        in_sync.retain(|id| set.has(*id));
+        let mut in_sync = proposed.clone();
+        in_sync.retain(|id| set.has_member(*id));
         in_sync.insert(id);
         Some(Change::InSync { in_sync })
     }
@@ -314,7 +335,7 @@ mod tests {
 
     use std::collections::BTreeSet;
 
-    use super::super::decide::SILENCE_MS;
+    use super::super::decide::HEARTBEAT_TIMEOUT_MS;
     use super::*;
 
     /// Long after the start of the name server.
@@ -398,7 +419,7 @@ mod tests {
     fn a_lost_master_is_replaced_in_an_epoch_that_no_broker_has_heard_of() {
         let mut scene = Scene::with_master();
         scene.hear(&[master("0,1", 1, 1), report(1, 1)]);
-        scene.now += SILENCE_MS + 1;
+        scene.now += HEARTBEAT_TIMEOUT_MS + 1;
         let other = ReportMemberRequest {
             newest_epoch: 17,
             ..report(1, 1)
@@ -434,19 +455,25 @@ mod tests {
             scene.brokers.elect(&scene.sets, &request, scene.now)
         };
         let mut scene = Scene::with_master();
-        assert_eq!(ask(&mut scene, None, false), Err(NotElected::Nobody));
+        assert_eq!(ask(&mut scene, None, false), Err(NotElected::NoCandidate));
         assert_eq!(
             ask(&mut scene, Some(0), false),
             Err(NotElected::IsMaster(0))
         );
-        assert_eq!(ask(&mut scene, Some(1), false), Err(NotElected::Lacks(1)));
-        assert_eq!(ask(&mut scene, Some(2), true), Err(NotElected::Away(2)));
+        assert_eq!(
+            ask(&mut scene, Some(1), false),
+            Err(NotElected::LacksMessages(1))
+        );
+        assert_eq!(
+            ask(&mut scene, Some(2), true),
+            Err(NotElected::Unavailable(2))
+        );
         let all = [master("0,1,2", 1, 1), report(1, 1), report(2, 1)];
         scene.hear(&all);
         scene.hear(&[master("0,1,2", 1, 2), report(1, 1), report(2, 1)]);
         assert_eq!(ask(&mut scene, Some(2), false), Ok(None));
-        assert!(scene.brokers.steps_down(&report(0, 1), scene.now));
-        assert!(!scene.brokers.steps_down(&report(1, 1), scene.now));
+        assert!(scene.brokers.should_step_down(&report(0, 1), scene.now));
+        assert!(!scene.brokers.should_step_down(&report(1, 1), scene.now));
         let leaving = ReportMemberRequest {
             leaving: true,
             ..report(0, 1)
@@ -461,9 +488,12 @@ mod tests {
         scene.hear(&[report(0, 2), report(1, 2)]);
         assert_eq!(ask(&mut scene, None, false), Ok(None));
         // So is 1. The old one lacks messages.
-        scene.now += SILENCE_MS + 1;
+        scene.now += HEARTBEAT_TIMEOUT_MS + 1;
         scene.hear(&[report(0, 2)]);
-        assert_eq!(ask(&mut scene, Some(0), false), Err(NotElected::Lacks(0)));
+        assert_eq!(
+            ask(&mut scene, Some(0), false),
+            Err(NotElected::LacksMessages(0))
+        );
         let command = ask(&mut scene, Some(0), true).unwrap().unwrap();
         scene.sets.apply(command).unwrap();
         let set = scene.sets.get("a").unwrap();
@@ -477,7 +507,7 @@ mod tests {
             let set = scene.hear(&[report(id, epoch)]);
             scene
                 .brokers
-                .cannot_write(&report(id, epoch), &set, scene.now)
+                .record_write_failure(&report(id, epoch), &set, scene.now)
         };
         assert!(!cannot_write(&mut scene, 0, 1), "nobody else is in sync");
         let longer = ReportMemberRequest {
@@ -500,7 +530,7 @@ mod tests {
         };
         assert_eq!(scene.hear(&[report(0, 2), all]).in_sync.len(), 3);
         assert!(!cannot_write(&mut scene, 2, 2));
-        scene.now += super::super::decide::DISTRUST_MS + 1;
+        scene.now += super::super::decide::WRITE_FAILURE_PENALTY_MS + 1;
         scene.hear(&[report(0, 2), report(2, 2)]);
         assert!(cannot_write(&mut scene, 2, 2));
     }
@@ -517,30 +547,33 @@ mod tests {
             scene.brokers.remove(&scene.sets, &request, scene.now)
         };
         assert!(matches!(remove(&scene, 0), Err(NotRemoved::IsMaster(0, _))));
-        assert!(matches!(remove(&scene, 1), Err(NotRemoved::IsHeard(1, _))));
-        scene.now += SILENCE_MS + 1;
+        assert!(matches!(
+            remove(&scene, 1),
+            Err(NotRemoved::StillAlive(1, _))
+        ));
+        scene.now += HEARTBEAT_TIMEOUT_MS + 1;
         let command = remove(&scene, 1).unwrap();
         // Earlier releases know this kind of change.
         assert!(matches!(command.change, Change::Member { .. }));
         scene.sets.apply(command).unwrap();
         let set = scene.hear(&[report(0, 1)]);
-        assert_eq!((set.has(1), set.in_sync.len()), (false, 1));
+        assert_eq!((set.has_member(1), set.in_sync.len()), (false, 1));
         assert!(matches!(remove(&scene, 1), Err(NotRemoved::Unknown(..))));
         let set = scene.hear(&[report(1, 0)]);
-        assert_eq!((set.has(1), set.in_sync.len()), (true, 1));
+        assert_eq!((set.has_member(1), set.in_sync.len()), (true, 1));
     }
 
     #[test]
     fn a_new_store_takes_the_place_of_one_that_had_time_to_report() {
         let mut scene = Scene::with_master();
-        scene.now += SILENCE_MS + 1;
+        scene.now += HEARTBEAT_TIMEOUT_MS + 1;
         let new = ReportMemberRequest {
             store_id: "new",
             ..report(0, 0)
         };
         let mut fresh = Brokers::default();
         fresh.hear(&new, None, scene.now).unwrap();
-        let listening = scene.now - SILENCE_MS;
+        let listening = scene.now - HEARTBEAT_TIMEOUT_MS;
         assert_eq!(fresh.news(&scene.sets, scene.now, listening, false), []);
         let set = scene.hear(&[new]);
         assert_eq!((set.master, set.members[&0].store.as_str()), (None, "new"));

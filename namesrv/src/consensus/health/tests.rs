@@ -57,12 +57,12 @@ impl Scene {
         let members = &self.brokers.sets["a"];
         match self
             .brokers
-            .replace_sick_master(&self.set, members, self.now)?
+            .replace_unhealthy_master(&self.set, members, self.now)?
         {
             Decision::Elect {
                 master,
                 in_sync,
-                may_lose: false,
+                may_lose_messages: false,
             } => Some((master, in_sync)),
             other => panic!("{other:?}"),
         }
@@ -149,6 +149,6 @@ fn two_members_that_do_not_reach_each_other_stay_in_sync_and_do_not_take_turns()
     scene.report(&[isolated(), syncs_in(1)], 4_000);
     assert_eq!(scene.election(), Some((1, [0, 1].into())));
     (scene.set.master, scene.set.epoch) = (Some(1), 2);
-    scene.report(&[syncs_in(1), isolated()], DISTRUST_MS);
+    scene.report(&[syncs_in(1), isolated()], WRITE_FAILURE_PENALTY_MS);
     assert_eq!(scene.election(), None);
 }

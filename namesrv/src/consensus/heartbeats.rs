@@ -1,20 +1,20 @@
-//! The brokers that report to this name server. In memory only: every broker reports to every name server, so each of these
-//! can lead the others at any time.
+//! The latest heartbeat (a *report*) of each broker, from which the master of each broker set is elected. This state is
+//! not replicated: every broker reports to every name server, so any of them can become the Raft leader at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::header::ReportMemberRequest;
 
-use super::decide::{Heartbeat, SILENCE_MS, Why};
-use super::sickness::Condition;
-use super::state::{BrokerSet, MAX_MEMBERS, Member, is_fine};
-use super::suspicion::{MAX_REPORT_GAP_MS, Watch};
+use super::decide::{HEARTBEAT_TIMEOUT_MS, Heartbeat, NoMasterReason};
+use super::health::MemberHealth;
+use super::state::{BrokerSet, MAX_MEMBERS, Member, is_valid_text};
+use super::suspicion::{FailoverWatch, MAX_REPORT_GAP_MS};
 
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
     /// A broker that was silent for longer counts as lost.
-    pub(super) silence_ms: i64,
+    pub(super) heartbeat_timeout_ms: i64,
     /// How many members each new set has, if that is known.
     pub(super) set_size: Option<usize>,
     pub(super) last_report_ms: i64,
@@ -24,9 +24,9 @@ pub struct Brokers {
     /// The epoch of each set, and when this name server learned of it.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     /// The brokers that administrators want as masters.
-    pub(super) wanted: BTreeMap<String, RequestedMaster>,
+    pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
     /// The last logged reason why each set has no master.
-    pub(super) troubles: BTreeMap<String, Why>,
+    pub(super) no_master_reasons: BTreeMap<String, NoMasterReason>,
 }
 
 /// A broker that is to become master as soon as the present one has handed over.
@@ -35,7 +35,7 @@ pub(super) struct RequestedMaster {
     /// Its `brokerId`; `None`: the broker with the most complete log.
     pub(super) id: Option<i64>,
     /// The `brokerId` of the present master, and its epoch.
-    pub(super) instead: (i64, i64),
+    pub(super) replaces: (i64, i64),
     /// When the request expires.
     pub(super) until_ms: i64,
 }
@@ -43,24 +43,24 @@ pub(super) struct RequestedMaster {
 /// What a broker reported last.
 #[derive(Debug)]
 pub(super) struct Broker {
-    pub(super) heard: Heartbeat,
-    pub(super) watch: Option<Watch>,
-    pub(super) condition: Condition,
-    /// It counts as lost after this time, unless it reports again.
+    pub(super) heartbeat: Heartbeat,
+    pub(super) failover_watch: Option<FailoverWatch>,
+    pub(super) health: MemberHealth,
+    /// The broker counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
     /// The in-sync set that a master wants, and the version of the one that it is to replace.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
-    rival: Option<Rival>,
+    duplicate: Option<DuplicateStore>,
 }
 
 /// Another store that reports with a broker's id and address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rival {
-    /// The broker has been silent since, as after the replacement of its disk.
+enum DuplicateStore {
+    /// The original store has been silent since the new one appeared, as after a disk replacement.
     Successor,
-    /// Both report.
-    Twin,
+    /// Both stores keep reporting.
+    Concurrent,
 }
 
 /// Why a broker's report is refused.
@@ -91,45 +91,45 @@ pub enum Refused {
 }
 
 impl Broker {
-    pub(super) fn is_there(&self, now: i64) -> bool {
+    pub(super) fn is_alive(&self, now: i64) -> bool {
         now <= self.alive_until_ms
     }
 }
 
 impl Default for Brokers {
     fn default() -> Self {
-        Self::with_silence(SILENCE_MS)
+        Self::with_heartbeat_timeout(HEARTBEAT_TIMEOUT_MS)
     }
 }
 
 impl Brokers {
-    pub(crate) fn with_silence(silence_ms: i64) -> Self {
+    pub(crate) fn with_heartbeat_timeout(heartbeat_timeout_ms: i64) -> Self {
         Self {
-            silence_ms,
+            heartbeat_timeout_ms,
             set_size: None,
             last_report_ms: 0,
             awake_since_ms: 0,
             sets: BTreeMap::new(),
             epochs: BTreeMap::new(),
-            wanted: BTreeMap::new(),
-            troubles: BTreeMap::new(),
+            requested_masters: BTreeMap::new(),
+            no_master_reasons: BTreeMap::new(),
         }
     }
 
-    /// A new set gets its first master as soon as so many members have reported.
+    /// Sets the expected number of members. A new set gets its first master as soon as that many have reported.
     pub(crate) fn with_set_size(self, set_size: Option<usize>) -> Self {
         Self { set_size, ..self }
     }
 
-    /// Takes a broker's report. `agreed`: the store that the name servers know under its `brokerId`, which takes precedence over
-    /// another one.
+    /// Records a broker's heartbeat. `committed_store` is the store id that Raft has for its `brokerId`, which takes
+    /// precedence over another store with that `brokerId`.
     ///
     /// # Errors
     /// [`Refused`].
     pub fn hear(
         &mut self,
         report: &ReportMemberRequest<'_>,
-        agreed: Option<&str>,
+        committed_store: Option<&str>,
         now: i64,
     ) -> Result<(), Refused> {
         let (set, id) = (report.broker_name, report.broker_id);
@@ -139,7 +139,7 @@ impl Brokers {
             ("brokerAddr", report.broker_addr),
             ("haServerAddr", report.ha_server_addr),
         ] {
-            if !is_fine(text) {
+            if !is_valid_text(text) {
                 return Err(Refused::Text(name));
             }
         }
@@ -151,11 +151,11 @@ impl Brokers {
         });
         let in_sync = in_sync.transpose()?;
         let before = self.sets.get(set).and_then(|brokers| brokers.get(&id));
-        let same = before.filter(|broker| broker.member.store == report.store_id);
+        let same_store = before.filter(|broker| broker.member.store == report.store_id);
         if let Some(other) = before
-            && same.is_none()
-            && other.is_there(now)
-            && agreed != Some(report.store_id)
+            && same_store.is_none()
+            && other.is_alive(now)
+            && committed_store != Some(report.store_id)
         {
             return Err(Refused::Twice {
                 set: set.to_owned(),
@@ -163,10 +163,12 @@ impl Brokers {
                 addr: other.member.addr.clone(),
             });
         }
-        let rival = same.and_then(|broker| broker.rival).and(Some(Rival::Twin));
-        let condition = same.map(|broker| broker.condition).unwrap_or_default();
-        // A store that has returned from a snapshot has forgotten its last epochs.
-        let known_epoch = same.map_or(0, |broker| broker.heard.newest_epoch);
+        let duplicate = same_store
+            .and_then(|broker| broker.duplicate)
+            .and(Some(DuplicateStore::Concurrent));
+        let health = same_store.map(|broker| broker.health).unwrap_or_default();
+        // Keep the highest epoch seen: a store restored from a disk snapshot has forgotten its latest epochs.
+        let known_epoch = same_store.map_or(0, |broker| broker.heartbeat.newest_epoch);
         if before.is_none() && self.len() >= MAX_MEMBERS {
             self.forget_silent(now);
             if self.len() >= MAX_MEMBERS {
@@ -177,10 +179,10 @@ impl Brokers {
             self.awake_since_ms = now;
         }
         let broker = Broker {
-            watch: None,
-            condition,
-            alive_until_ms: now.saturating_add(self.silence_ms),
-            heard: Heartbeat {
+            failover_watch: None,
+            health,
+            alive_until_ms: now.saturating_add(self.heartbeat_timeout_ms),
+            heartbeat: Heartbeat {
                 at_ms: now,
                 store: report.store_id.to_owned(),
                 epoch: report.epoch,
@@ -191,10 +193,10 @@ impl Brokers {
                 electable: report.electable,
                 leaving: report.leaving,
                 could_not_write_ms: self.sets.get(set).and_then(|brokers| {
-                    let same = brokers
+                    let same_store = brokers
                         .get(&id)
-                        .filter(|known| known.heard.store == report.store_id);
-                    same?.heard.could_not_write_ms
+                        .filter(|known| known.heartbeat.store == report.store_id);
+                    same_store?.heartbeat.could_not_write_ms
                 }),
             },
             member: Member {
@@ -203,7 +205,7 @@ impl Brokers {
                 ha_addr: report.ha_server_addr.to_owned(),
             },
             proposal: report.version.zip(in_sync),
-            rival,
+            duplicate,
         };
         self.sets
             .entry(set.to_owned())
@@ -212,30 +214,36 @@ impl Brokers {
         Ok(())
     }
 
-    /// Whether the sender of the report just heard may act on what is agreed for its set.
+    /// Whether the sender of `report`, which has just been recorded, may take the role that the committed `set` gives
+    /// it.
     pub(crate) fn may_act_on(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
         let id = report.broker_id;
         let is_other_store = set
             .members
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
-        // Such a master would lead in its epoch a second time, with an old log. It has to wait for the next election.
+        // A master that has forgotten its election would lead the same epoch again, with an old log. It must wait for
+        // the next election.
         let sender = self
             .sets
             .get(report.broker_name)
             .and_then(|brokers| brokers.get(&id));
         let has_forgotten_election = set.master == Some(id)
             && report.newest_epoch < set.epoch
-            && sender.is_some_and(|sender| sender.heard.has_lost_role(set));
+            && sender.is_some_and(|sender| sender.heartbeat.has_lost_role(set));
         !is_other_store && !has_forgotten_election
     }
 
-    /// Notes a report that was [`Refused::Twice`]. Returns whether its store only has to wait until the former one counts as lost.
-    pub(super) fn note_successor(&mut self, report: &ReportMemberRequest<'_>) -> bool {
+    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether its store looks like a replacement, which only
+    /// has to wait until the former store times out.
+    pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))
             .filter(|former| former.member.addr == report.broker_addr)
-            .is_some_and(|former| *former.rival.get_or_insert(Rival::Successor) == Rival::Successor)
+            .is_some_and(|former| {
+                *former.duplicate.get_or_insert(DuplicateStore::Successor)
+                    == DuplicateStore::Successor
+            })
     }
 
     fn len(&self) -> usize {
@@ -244,25 +252,27 @@ impl Brokers {
 
     fn forget_silent(&mut self, now: i64) {
         for brokers in self.sets.values_mut() {
-            brokers.retain(|_, broker| broker.is_there(now));
+            brokers.retain(|_, broker| broker.is_alive(now));
         }
         self.sets.retain(|_, brokers| !brokers.is_empty());
         self.epochs.retain(|name, _| self.sets.contains_key(name));
-        self.troubles.retain(|name, _| self.sets.contains_key(name));
-        self.wanted.retain(|name, _| self.sets.contains_key(name));
+        self.no_master_reasons
+            .retain(|name, _| self.sets.contains_key(name));
+        self.requested_masters
+            .retain(|name, _| self.sets.contains_key(name));
     }
 
     /// Whether the sender of this report is a master that an administrator wants to replace.
-    pub(super) fn steps_down(&self, report: &ReportMemberRequest<'_>, now: i64) -> bool {
-        let wanted = self.wanted.get(report.broker_name);
-        wanted.is_some_and(|wanted| {
-            wanted.instead == (report.broker_id, report.epoch) && now < wanted.until_ms
+    pub(super) fn should_step_down(&self, report: &ReportMemberRequest<'_>, now: i64) -> bool {
+        let requested = self.requested_masters.get(report.broker_name);
+        requested.is_some_and(|requested| {
+            requested.replaces == (report.broker_id, report.epoch) && now < requested.until_ms
         })
     }
 
-    /// Notes that the sender of the report just heard cannot write. Returns whether it is the master of `set`, and another
-    /// broker can take its place.
-    pub(super) fn cannot_write(
+    /// Records that the sender of `report` cannot write. Returns whether it is the master of `set` and another broker
+    /// can replace it.
+    pub(super) fn record_write_failure(
         &mut self,
         report: &ReportMemberRequest<'_>,
         set: &BrokerSet,
@@ -272,14 +282,16 @@ impl Brokers {
             return false;
         };
         if let Some(broker) = brokers.get_mut(&report.broker_id) {
-            broker.heard.could_not_write_ms = Some(now);
+            broker.heartbeat.could_not_write_ms = Some(now);
         }
         let can_lead = |id: &i64| {
             brokers.get(id).is_some_and(|broker| {
-                let heard = &broker.heard;
-                let is_ready =
-                    heard.intact && heard.electable && !heard.leaving && heard.can_write();
-                is_ready && broker.is_there(now) && set.members.get(id) == Some(&broker.member)
+                let heartbeat = &broker.heartbeat;
+                let is_ready = heartbeat.intact
+                    && heartbeat.electable
+                    && !heartbeat.leaving
+                    && heartbeat.can_write();
+                is_ready && broker.is_alive(now) && set.members.get(id) == Some(&broker.member)
             })
         };
         (set.master, set.epoch) == (Some(report.broker_id), report.epoch)
@@ -291,14 +303,14 @@ impl Brokers {
         let brokers = self.sets.get(name).into_iter().flatten();
         let members = brokers.filter(|(id, broker)| set.members.get(id) == Some(&broker.member));
         members.fold(set.epoch, |newest, (_, broker)| {
-            newest.max(broker.heard.epoch)
+            newest.max(broker.heartbeat.epoch)
         })
     }
 
     /// Whether a broker has reported recently.
-    pub(super) fn is_there(&self, set: &str, id: i64, now: i64) -> bool {
+    pub(super) fn is_alive(&self, set: &str, id: i64, now: i64) -> bool {
         let broker = self.sets.get(set).and_then(|brokers| brokers.get(&id));
-        broker.is_some_and(|broker| broker.is_there(now))
+        broker.is_some_and(|broker| broker.is_alive(now))
     }
 }
 
@@ -332,17 +344,17 @@ mod tests {
         brokers.hear(&report(0, "new"), known, 10_500).unwrap();
         assert!(brokers.hear(&report(0, "s"), known, 10_500).is_err());
         brokers.hear(&report(0, "s"), Some("s"), 10_500).unwrap();
-        let later = 10_501 + SILENCE_MS;
+        let later = 10_501 + HEARTBEAT_TIMEOUT_MS;
         brokers.hear(&report(0, "new"), None, later).unwrap();
         assert_eq!(brokers.sets["a"][&0].member.store, "new");
     }
 
     #[test]
     fn a_broker_is_lost_after_the_given_silence() {
-        let mut brokers = Brokers::with_silence(100);
+        let mut brokers = Brokers::with_heartbeat_timeout(100);
         brokers.hear(&report(0, "s"), None, 1_000).unwrap();
-        assert!(brokers.is_there("a", 0, 1_100));
-        assert!(!brokers.is_there("a", 0, 1_101));
+        assert!(brokers.is_alive("a", 0, 1_100));
+        assert!(!brokers.is_alive("a", 0, 1_101));
     }
 
     #[test]
@@ -354,8 +366,10 @@ mod tests {
         }
         let next = report(-1, "s");
         assert_eq!(brokers.hear(&next, None, 5_000), Err(Refused::Full));
-        brokers.hear(&next, None, SILENCE_MS + 10).unwrap();
-        assert!(brokers.is_there("a", -1, SILENCE_MS + 10));
+        brokers
+            .hear(&next, None, HEARTBEAT_TIMEOUT_MS + 10)
+            .unwrap();
+        assert!(brokers.is_alive("a", -1, HEARTBEAT_TIMEOUT_MS + 10));
     }
 
     #[test]

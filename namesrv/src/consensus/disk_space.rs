@@ -1,5 +1,6 @@
-//! On a full disk, a write to the Raft log waits for room. The name server has no vote meanwhile, and goes on serving routes. If it
-//! ended instead, it would take its node along, whose broker makes room by deleting what has expired.
+//! Makes writes to the Raft log wait for free space when the disk is full. Meanwhile the name server does not vote, but
+//! still serves routes. Exiting instead would also stop the broker in the same `minimq node` process, which frees space
+//! by deleting expired messages.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,17 +10,17 @@ use std::time::Duration;
 use minimq_common::system::lacks_space;
 use parking_lot::Mutex;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Whether the disk has room for the log.
+/// Tracks whether the disk of the Raft log is full.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     folder: PathBuf,
     problem: Mutex<Option<String>>,
     is_stopped: AtomicBool,
 }
 
-/// What an attempt to write finds.
+/// The state of the log file at the start of a write attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileState {
     Intact,
@@ -27,7 +28,7 @@ pub(super) enum FileState {
     Unknown,
 }
 
-impl Room {
+impl DiskSpace {
     pub(super) fn new(folder: PathBuf) -> Self {
         Self {
             folder,
@@ -36,13 +37,13 @@ impl Room {
         }
     }
 
-    /// The cause and the remedy, while there is no room.
+    /// The cause and the remedy, while the disk is full.
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
 
     /// Records that the disk is full. Returns any other error.
-    pub(super) fn accept_failure(&self, error: io::Error) -> io::Result<()> {
+    pub(super) fn record_if_full(&self, error: io::Error) -> io::Result<()> {
         if !lacks_space(&error) {
             return Err(error);
         }
@@ -57,7 +58,7 @@ impl Room {
     }
 
     /// Repeats `attempt` until the disk has room for it, or the name server stops. Blocks the thread.
-    pub(super) fn wait_for(
+    pub(super) fn retry_while_full(
         &self,
         mut attempt: impl FnMut(FileState) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -69,9 +70,9 @@ impl Room {
             match attempt(state) {
                 Ok(()) => break,
                 Err(error) if self.is_stopped.load(Ordering::Relaxed) => return Err(error),
-                Err(error) => self.accept_failure(error)?,
+                Err(error) => self.record_if_full(error)?,
             }
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_BACKOFF);
         }
         if self.problem.lock().take().is_some() {
             tracing::warn!("the disk has room again: the name server takes part in elections");

@@ -1,4 +1,5 @@
-//! Judges members that still report, but hold up their set. They are then treated like members that have stopped.
+//! Detects unhealthy brokers: members of a broker set (a master and its slaves) that still send heartbeats to the name
+//! servers, but hold up the set. They are treated like members that have stopped.
 //!
 //! | member | consequence |
 //! |---|---|
@@ -6,42 +7,44 @@
 //! | a master whose disk is slow | it hands over |
 //! | a slave whose disk is slow | its master learns that, and removes it from the in-sync set if others suffice |
 //!
-//! A member is sick only beside others that are not, because no change helps if all have the same problem. A wrong judgement loses
-//! nothing, for the reasons in `suspicion`.
+//! A member counts as unhealthy only compared with healthy ones, because no failover helps if all have the same
+//! problem. A false positive loses no messages: a new master waits for the lease that it granted the old one to expire.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::ReportMemberRequest;
 use minimq_protocol::internal::sickness::{HUNG_AFTER_MS, SyncTimes, Verdict, Vitals};
 
-use super::decide::{DISTRUST_MS, Decision, next};
-use super::heard::{Broker, Brokers};
+use super::decide::{Decision, WRITE_FAILURE_PENALTY_MS, elect_successor};
+use super::heartbeats::{Broker, Brokers};
 use super::state::BrokerSet;
 
 /// A disk is slow if each recent sync took longer than this, and longer than [`SLOW_FACTOR`] times the usual sync of other members.
 const SLOW_SYNC_US: i64 = 20_000;
 const SLOW_FACTOR: i64 = 5;
-/// A slow member is taken back after [`DISTRUST_MS`] without slow syncs. Each relapse doubles that time, up to this often.
+/// A slow member counts as healthy again after `WRITE_FAILURE_PENALTY_MS` without slow syncs. Each relapse doubles that
+/// time, at most this many times.
 const MAX_DOUBLINGS: u32 = 4;
-/// A member that was healthy for this long has no relapse, but starts over.
+/// The count of relapses is reset once a member has been healthy for this long.
 const RELAPSE_MS: i64 = 600_000;
 /// A disk that has stalled for this long may be about to hang.
 const STALL_MS: i64 = 1_000;
-/// After such a stall, a member does not replace a sick master for this long. Disks on one volume recover at about the same time.
+/// After such a stall, a member cannot replace an unhealthy master for this long, because disks on one volume recover
+/// at about the same time.
 const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be without slaves while they report to this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
 /// What the reports of one member have shown about its health. Times are those of this name server, ms.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Condition {
+pub(super) struct MemberHealth {
     vitals: Vitals,
-    /// When it last reported a stall of [`STALL_MS`].
+    /// When the member last reported a stall longer than [`STALL_MS`].
     stalled_ms: Option<i64>,
-    /// Since when it is a master that its slaves do not reach.
+    /// Since when the member has been a master that its slaves cannot reach.
     isolated_since_ms: Option<i64>,
     unreachable_until_ms: i64,
-    /// The last time that it was slow.
+    /// The latest period in which the member counted as slow.
     slowness: Option<Slowness>,
 }
 
@@ -51,7 +54,7 @@ struct Slowness {
     relapses: u32,
 }
 
-impl Condition {
+impl MemberHealth {
     pub(super) fn is_slow(&self, now: i64) -> bool {
         self.slowness.is_some_and(|slow| now < slow.until_ms)
     }
@@ -75,7 +78,7 @@ impl Condition {
     }
 
     /// What is wrong with the member, for the log.
-    fn sickness(&self, now: i64) -> Option<&'static str> {
+    fn problem(&self, now: i64) -> Option<&'static str> {
         [
             (self.hangs(), "its disk hangs"),
             (
@@ -91,9 +94,9 @@ impl Condition {
         .find_map(|(has_it, text)| has_it.then_some(text))
     }
 
-    /// The condition after a report. `others`: the sync times of the healthy members. `has_successor`: the member is master, and a
-    /// slave could take over.
-    fn after(self, vitals: Vitals, others: &[SyncTimes], has_successor: bool, now: i64) -> Self {
+    /// The health after a heartbeat. `others` are the sync times of the healthy members. `has_successor` means that the
+    /// member is master, and a slave could take over.
+    fn updated(self, vitals: Vitals, others: &[SyncTimes], has_successor: bool, now: i64) -> Self {
         let mut next = Self { vitals, ..self };
         if vitals.stall_ms > STALL_MS {
             next.stalled_ms = Some(now);
@@ -101,23 +104,23 @@ impl Condition {
         next.isolated_since_ms =
             (vitals.is_isolated && has_successor).then(|| self.isolated_since_ms.unwrap_or(now));
         if next.is_isolated(now) {
-            next.unreachable_until_ms = now + DISTRUST_MS;
+            next.unreachable_until_ms = now + WRITE_FAILURE_PENALTY_MS;
         }
-        let quicker = vitals.sync_times.map_or(0, |own| {
+        let faster_members = vitals.sync_times.map_or(0, |times| {
             let is_quicker = |other: &&SyncTimes| {
-                own.min_us > SLOW_SYNC_US.max(other.median_us.saturating_mul(SLOW_FACTOR))
+                times.min_us > SLOW_SYNC_US.max(other.median_us.saturating_mul(SLOW_FACTOR))
             };
             others.iter().filter(is_quicker).count()
         });
         // A slow member does not become healthy because one of the quick ones stops.
-        if quicker >= 2 || quicker == 1 && self.is_slow(now) {
+        if faster_members >= 2 || faster_members == 1 && self.is_slow(now) {
             let relapses = match self.slowness {
                 Some(last) if now < last.until_ms => last.relapses,
                 Some(last) if now < last.until_ms + RELAPSE_MS => last.relapses + 1,
                 _ => 0,
             };
             next.slowness = Some(Slowness {
-                until_ms: now + (DISTRUST_MS << relapses.min(MAX_DOUBLINGS)),
+                until_ms: now + (WRITE_FAILURE_PENALTY_MS << relapses.min(MAX_DOUBLINGS)),
                 relapses,
             });
         }
@@ -125,20 +128,23 @@ impl Condition {
     }
 }
 
-/// The members of `set` that report.
-pub(super) fn living<'b>(
+/// The members of `set` that send heartbeats and are not stopping.
+pub(super) fn live_members<'b>(
     set: &'b BrokerSet,
     brokers: &'b BTreeMap<i64, Broker>,
     now: i64,
 ) -> impl Iterator<Item = (i64, &'b Broker)> {
     let all = brokers.iter().map(|(id, broker)| (*id, broker));
     all.filter(move |(id, broker)| {
-        set.members.get(id) == Some(&broker.member) && broker.is_there(now) && !broker.heard.leaving
+        set.members.get(id) == Some(&broker.member)
+            && broker.is_alive(now)
+            && !broker.heartbeat.leaving
     })
 }
 
 impl Brokers {
-    /// Takes the vitals of the report just heard. Returns whether its sender is a slow master that has to hand over.
+    /// Updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master that has to
+    /// hand over.
     pub fn examine(
         &mut self,
         report: &ReportMemberRequest<'_>,
@@ -150,83 +156,87 @@ impl Brokers {
         let Some(brokers) = self.sets.get(name) else {
             return false;
         };
-        let others: Vec<SyncTimes> = living(set, brokers, now)
-            .filter(|(other, broker)| *other != id && broker.condition.sickness(now).is_none())
-            .filter_map(|(_, broker)| broker.condition.vitals.sync_times)
+        let others: Vec<SyncTimes> = live_members(set, brokers, now)
+            .filter(|(other, broker)| *other != id && broker.health.problem(now).is_none())
+            .filter_map(|(_, broker)| broker.health.vitals.sync_times)
             .collect();
         let is_master = (set.master, set.epoch) == (Some(id), report.epoch);
-        // Masters must not take turns while no member reaches any other.
+        // Require a successor without recent problems, or the master role would keep rotating while no member can reach
+        // any other.
         let has_successor = is_master
             && self
                 .successors(set, brokers, now)
-                .any(|(_, slave)| slave.heard.can_write());
+                .any(|(_, slave)| slave.heartbeat.can_write());
         let Some(broker) = self.sets.get_mut(name).and_then(|set| set.get_mut(&id)) else {
             return false;
         };
-        let before = broker.condition;
-        broker.condition = before.after(vitals, &others, has_successor, now);
-        let Some(sickness) = broker.condition.sickness(now) else {
+        let before = broker.health;
+        broker.health = before.updated(vitals, &others, has_successor, now);
+        let Some(sickness) = broker.health.problem(now) else {
             return false;
         };
-        if before.sickness(now) != Some(sickness) {
+        if before.problem(now) != Some(sickness) {
             let address = report.broker_addr;
             tracing::warn!("the member of {name} at {address} is sick: {sickness}");
         }
-        broker.heard.could_not_write_ms = Some(now);
-        broker.condition.is_slow(now) && self.cannot_write(report, set, now)
+        broker.heartbeat.could_not_write_ms = Some(now);
+        broker.health.is_slow(now) && self.record_write_failure(report, set, now)
     }
 
-    /// The sick members of a set.
+    /// The slow and the unreachable members of a set.
     pub fn verdict(&self, set: &str, now: i64) -> Verdict {
-        let ids = |is_sick: fn(&Condition, i64) -> bool| {
+        let ids = |is_sick: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
-            let sick = members.filter(|(_, broker)| is_sick(&broker.condition, now));
+            let sick = members.filter(|(_, broker)| is_sick(&broker.health, now));
             sick.map(|(id, _)| *id).collect()
         };
         let mut verdict = Verdict::default();
-        verdict.slow = ids(Condition::is_slow);
-        verdict.unreachable = ids(Condition::is_unreachable);
+        verdict.slow = ids(MemberHealth::is_slow);
+        verdict.unreachable = ids(MemberHealth::is_unreachable);
         verdict
     }
 
-    /// The in-sync slaves that could replace a sick master now.
+    /// The in-sync slaves that could replace an unhealthy master now.
     fn successors<'b>(
         &'b self,
         set: &'b BrokerSet,
         brokers: &'b BTreeMap<i64, Broker>,
         now: i64,
     ) -> impl Iterator<Item = (i64, &'b Broker)> {
-        living(set, brokers, now).filter(move |(id, broker)| {
-            let follows = set.master != Some(*id) && broker.heard.epoch == set.epoch;
+        live_members(set, brokers, now).filter(move |(id, broker)| {
+            let follows = set.master != Some(*id) && broker.heartbeat.epoch == set.epoch;
             follows
                 && set.in_sync.contains(id)
-                && broker.heard.intact
-                && !broker.condition.has_stalled(now)
+                && broker.heartbeat.intact
+                && !broker.health.has_stalled(now)
                 && !self.is_suspected(broker)
         })
     }
 
     /// An election without the present master, if its disk hangs or its slaves do not reach it.
-    pub(super) fn replace_sick_master(
+    pub(super) fn replace_unhealthy_master(
         &self,
         set: &BrokerSet,
         brokers: &BTreeMap<i64, Broker>,
         now: i64,
     ) -> Option<Decision> {
-        let (id, master) = living(set, brokers, now).find(|(id, _)| set.master == Some(*id))?;
-        let hangs = master.condition.hangs();
-        if !hangs && !master.condition.is_isolated(master.heard.at_ms) {
+        let (id, master) =
+            live_members(set, brokers, now).find(|(id, _)| set.master == Some(*id))?;
+        let hangs = master.health.hangs();
+        if !hangs && !master.health.is_isolated(master.heartbeat.at_ms) {
             return None;
         }
         let successors = self.successors(set, brokers, now);
-        let successors = successors.map(|(id, slave)| (id, &slave.heard)).collect();
-        let mut decision = next(set, &successors, None);
+        let successors = successors
+            .map(|(id, slave)| (id, &slave.heartbeat))
+            .collect();
+        let mut decision = elect_successor(set, &successors, None);
         let Decision::Elect { in_sync, .. } = &mut decision else {
             return None;
         };
-        // An isolated master has all confirmed messages, and may well reach its successor, which would otherwise be the only one
-        // that can be elected.
-        if !hangs && in_sync.len() == 1 && master.heard.intact {
+        // Keep an isolated master in the in-sync set, which would otherwise have one member. It has all confirmed
+        // messages, and may well be able to reach its successor.
+        if !hangs && in_sync.len() == 1 && master.heartbeat.intact {
             in_sync.insert(id);
         }
         Some(decision)
