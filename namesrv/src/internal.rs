@@ -1,4 +1,4 @@
-//! Not for users: what our own crates and tests need. It may change in any release.
+//! The name server's internal API, for mini-MQ's other crates and tests. It may change in any release.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ pub use crate::consensus::{Ending, Greeting, GreetingError, greet};
 pub use crate::server::InNode;
 use crate::{NameServer, NamesrvConfig, OnUpdate, Running, StartError, consensus};
 
-/// What a program can choose beside the keys.
+/// Options, beyond the configuration keys, for a program that embeds a name server.
 pub struct Embedding {
     /// Called when a request has changed settings.
     pub on_update: OnUpdate,
     /// Elections count a broker as lost when it has been silent for this long.
-    pub silence_ms: i64,
+    pub heartbeat_timeout_ms: i64,
     /// The users of a broker on this machine. The name server checks access by them, and its own account counts as an admin.
     pub users: Option<UserSettings>,
-    /// The node in which it runs.
+    /// The `minimq node` in which the name server runs, if any.
     pub node: Option<InNode>,
 }
 
@@ -28,7 +28,7 @@ impl Default for Embedding {
     fn default() -> Self {
         Self {
             on_update: Box::new(|_, _| ()),
-            silence_ms: consensus::HEARTBEAT_TIMEOUT_MS,
+            heartbeat_timeout_ms: consensus::HEARTBEAT_TIMEOUT_MS,
             users: None,
             node: None,
         }
@@ -46,12 +46,13 @@ pub fn start(
     NameServer::start_embedded(config, embedding)
 }
 
-/// For the simulation: whether the sender of the report just heard may act on what is agreed for its set.
+/// For the simulation: whether the broker that has just sent the heartbeat `report` may take the role that the
+/// committed `set` gives it.
 #[must_use]
 pub fn may_act_on(
-    heard: &consensus::Brokers,
+    brokers: &consensus::Brokers,
     report: &ReportMemberRequest<'_>,
     set: &consensus::state::BrokerSet,
 ) -> bool {
-    heard.may_act_on(report, set)
+    brokers.may_act_on(report, set)
 }

@@ -86,7 +86,7 @@ impl KvConfig {
         table.get(namespace)?.get(key).cloned()
     }
 
-    /// Returns a whole namespace, for answer 219. `None` if it does not exist.
+    /// Returns a whole namespace, or `None` if it does not exist.
     pub fn list(&self, namespace: &str) -> Option<KvTable> {
         let table = self.table.load();
         let items = table.get(namespace)?;
@@ -95,12 +95,12 @@ impl KvConfig {
         })
     }
 
-    /// Returns the keys with this value, joined by `;`, for answer 217. `None` if the namespace does not exist.
+    /// Returns the keys with this value, joined by `;`. `None` if the namespace does not exist.
     pub fn keys_with_value(&self, namespace: &str, value: &str) -> Option<String> {
         let table = self.table.load();
         let items = table.get(namespace)?.iter();
         let keys: Vec<&str> = items
-            .filter(|(_, held)| *held == value)
+            .filter(|(_, stored)| *stored == value)
             .map(|(key, _)| key.as_str())
             .collect();
         Some(keys.join(";"))
@@ -134,14 +134,14 @@ impl KvConfig {
         })
     }
 
-    /// Deletes all keys of a namespace that have this value (218).
+    /// Deletes all keys of a namespace that have this value.
     ///
     /// # Errors
     /// As [`put`](Self::put).
     pub fn delete_value(&self, namespace: &str, value: &str) -> Result<(), KvError> {
         self.change(|namespaces| {
             if let Some(items) = namespaces.get_mut(namespace) {
-                items.retain(|_, held| held != value);
+                items.retain(|_, stored| stored != value);
             }
         })
     }

@@ -1,7 +1,7 @@
 //! The name server. Brokers register here with their topics, and clients ask where a topic is. Routes are only in
 //! memory, and brokers register them again after a restart; the KV configuration and changed settings are on disk.
-//! Name servers exchange no routes. With `enableControllerInNamesrv` they agree on the masters of broker sets,
-//! and keep the catalogs of clusters.
+//! Name servers exchange no routes. With `enableControllerInNamesrv` they form a Raft group, which elects the brokers'
+//! masters and stores each cluster's catalog of shared settings.
 //!
 //! To read the code, begin with `registry`, the state without sockets and clocks. Continue with `handler`, which
 //! answers requests, and `server`, which starts and stops everything. `kv_config`, `config`, `catalog` and

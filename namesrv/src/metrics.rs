@@ -10,7 +10,7 @@ use crate::catalog::CommandLog;
 use crate::handler::State;
 
 impl State {
-    /// Without those of its node, which tools get from the broker.
+    /// The name server's health problems, without those of an enclosing `minimq node`, which tools get from the broker.
     pub(crate) fn own_problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         let stopping = self
@@ -19,7 +19,7 @@ impl State {
             .then_some("the name server is stopping");
         problems.add(Impact::NotReady, ProblemKind::Server, stopping);
         let warming_up = self
-            .warms_up()
+            .is_warming_up()
             .then_some("the name server waits for the masters to register");
         problems.add(Impact::NotReady, ProblemKind::Registration, warming_up);
         let keys = self.config.to_arc();
@@ -48,7 +48,8 @@ impl State {
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");
             problems.add(Impact::NotReady, ProblemKind::Elections, joining);
-            // It still answers clients, and a leader needs the others, which may be started only when this one is ready.
+            // Only degraded, not unready: routes are still served, and the peers needed for a leader may be started
+            // only once this name server is ready.
             let leaderless = consensus
                 .leader()
                 .is_none()
@@ -74,7 +75,7 @@ impl Monitored for State {
 
     fn problems(&self) -> ProblemList {
         let mut problems = self.own_problems();
-        // While the node's broker starts or stops, a probe finds only this port.
+        // Include the node's problems: while its broker starts or stops, a health probe can reach only this port.
         if let Some(of_node) = &self.node_problems {
             problems.extend(of_node.borrow().problems.clone());
         }

@@ -1,5 +1,5 @@
-//! The proxies that report here. A proxy has no account, so anybody can report. The list is therefore only shown to operators:
-//! no route comes from it, and nothing connects to its addresses.
+//! Tracks the proxies that report to this name server. A proxy has no account, so anybody can report. The list is
+//! therefore only displayed to operators: no route comes from it, and nothing connects to its addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -7,22 +7,22 @@ use std::net::{IpAddr, SocketAddr};
 use minimq_common::internal::escape_line;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
 
-/// A proxy reports every 5 s.
-const AWAY_MS: i64 = 20_000;
-/// A proxy may be replaced by one at another address, so it is not missed for ever.
-const FORGOTTEN_MS: i64 = 600_000;
-const MOST_PROXIES: usize = 1024;
-const MOST_OF_ONE_HOST: usize = 64;
-const LARGEST_REPORT: usize = 1024;
+/// A proxy that is silent for this long is listed as away. Proxies report every 5 s.
+const AWAY_AFTER_MS: i64 = 20_000;
+/// A proxy that is silent for this long is dropped, because it may have been replaced by one at another address.
+const EXPIRE_AFTER_MS: i64 = 600_000;
+const MAX_PROXIES: usize = 1024;
+const MAX_PROXIES_PER_HOST: usize = 64;
+const MAX_REPORT_BYTES: usize = 1024;
 
 struct Entry {
     report: ProxyReport,
     reported_ms: i64,
-    /// `None` when it has ended.
+    /// The connection of the last report; `None` once it has closed.
     connection: Option<u64>,
 }
 
-/// By the sender and the address that it names, so that one host cannot change the entry of another.
+/// The proxies, keyed by sender IP and reported address, so that one host cannot change another's entry.
 #[derive(Default)]
 pub(crate) struct Proxies(BTreeMap<(IpAddr, SocketAddr), Entry>);
 
@@ -34,9 +34,9 @@ impl Proxies {
         connection: u64,
         now_ms: i64,
     ) -> Result<(), String> {
-        if body.len() > LARGEST_REPORT {
+        if body.len() > MAX_REPORT_BYTES {
             return Err(format!(
-                "the report of a proxy has at most {LARGEST_REPORT} bytes"
+                "the report of a proxy has at most {MAX_REPORT_BYTES} bytes"
             ));
         }
         let mut report = ProxyReport::from_json(body).map_err(|error| error.to_string())?;
@@ -47,11 +47,11 @@ impl Proxies {
             addr.set_ip(sender);
         }
         if !self.0.contains_key(&(sender, addr)) {
-            self.forget_old(now_ms);
+            self.remove_expired(now_ms);
             let of_host = self.0.keys().filter(|(host, _)| *host == sender).count();
-            if self.0.len() >= MOST_PROXIES || of_host >= MOST_OF_ONE_HOST {
+            if self.0.len() >= MAX_PROXIES || of_host >= MAX_PROXIES_PER_HOST {
                 return Err(format!(
-                    "a name server lists {MOST_PROXIES} proxies, and {MOST_OF_ONE_HOST} of one host"
+                    "a name server lists {MAX_PROXIES} proxies, and {MAX_PROXIES_PER_HOST} of one host"
                 ));
             }
         }
@@ -67,30 +67,30 @@ impl Proxies {
         Ok(())
     }
 
-    /// A proxy that has announced its stop is forgotten. Any other is away.
+    /// Removes the connection's proxy if it has announced its stop. Otherwise it is listed as away.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.0.retain(|_, entry| {
-            let has_ended = entry.connection.take_if(|own| *own == connection).is_some();
+            let has_ended = entry.connection.take_if(|id| *id == connection).is_some();
             !(has_ended && entry.report.is_stopping)
         });
     }
 
     pub(crate) fn list(&mut self, now_ms: i64) -> ProxyList {
-        self.forget_old(now_ms);
+        self.remove_expired(now_ms);
         let mut list = ProxyList::default();
         for entry in self.0.values() {
             let mut known = KnownProxy::default();
             known.report = entry.report.clone();
             known.silent_ms = now_ms - entry.reported_ms;
-            known.is_away = entry.connection.is_none() || known.silent_ms >= AWAY_MS;
+            known.is_away = entry.connection.is_none() || known.silent_ms >= AWAY_AFTER_MS;
             list.proxies.push(known);
         }
         list
     }
 
-    fn forget_old(&mut self, now_ms: i64) {
+    fn remove_expired(&mut self, now_ms: i64) {
         self.0
-            .retain(|_, entry| now_ms - entry.reported_ms < FORGOTTEN_MS);
+            .retain(|_, entry| now_ms - entry.reported_ms < EXPIRE_AFTER_MS);
     }
 }
 
@@ -108,11 +108,11 @@ mod tests {
         let mut proxies = Proxies::default();
         report(&mut proxies, 7, 8081, 0).unwrap();
         proxies.connection_closed(2);
-        let known = proxies.list(AWAY_MS - 1).proxies.remove(0);
+        let known = proxies.list(AWAY_AFTER_MS - 1).proxies.remove(0);
         assert_eq!(known.report.addr, "192.0.2.7:8081");
         assert!(!known.is_away && !known.report.version.contains('\n'));
-        assert!(proxies.list(AWAY_MS).proxies[0].is_away);
-        assert!(proxies.list(FORGOTTEN_MS).proxies.is_empty());
+        assert!(proxies.list(AWAY_AFTER_MS).proxies[0].is_away);
+        assert!(proxies.list(EXPIRE_AFTER_MS).proxies.is_empty());
     }
 
     #[test]
@@ -125,13 +125,13 @@ mod tests {
                 .unwrap_err();
         }
         for host in 0..16 {
-            for port in 0..MOST_OF_ONE_HOST {
+            for port in 0..MAX_PROXIES_PER_HOST {
                 report(&mut proxies, host, port, 0).unwrap();
             }
             report(&mut proxies, host, 8081, 0).unwrap_err();
         }
         report(&mut proxies, 16, 1, 0).unwrap_err();
         report(&mut proxies, 0, 1, 0).unwrap();
-        report(&mut proxies, 16, 1, FORGOTTEN_MS).unwrap();
+        report(&mut proxies, 16, 1, EXPIRE_AFTER_MS).unwrap();
     }
 }

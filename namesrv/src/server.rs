@@ -1,4 +1,4 @@
-//! A running name server: its start, its timers and its end.
+//! Starts and stops a name server, and runs its periodic tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,13 +27,14 @@ use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
 
 /// Time from the start to the first search for silent brokers.
-const FIRST_SCAN: Duration = Duration::from_secs(5);
-/// When the KV configuration is logged: first after the start, then regularly.
+const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
+/// The initial delay and the interval for logging the KV configuration.
 const KV_LOG: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(600));
-/// How often order configurations are offered to the catalogs.
-const ADOPTION: Duration = Duration::from_secs(2);
+/// How often the configurations of ordered topics are migrated from the KV file to the catalogs (the replicated cluster
+/// settings).
+const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the ACL file is checked for changes.
-const ACCOUNTS: Duration = Duration::from_secs(5);
+const ACL_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a name server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +48,7 @@ pub enum StartError {
     /// The ACL file cannot be used.
     #[error("aclFile: {0}")]
     Accounts(#[from] AclFileError),
-    /// The stored decisions of the name servers cannot be used.
+    /// The Raft log cannot be used.
     #[error("controllerStorePath: {0}")]
     Consensus(#[from] LogError),
     /// The port or a TLS file cannot be used.
@@ -70,7 +71,8 @@ pub struct Running {
 /// What a name server knows of the `minimq node` in which it runs.
 #[derive(Debug, Clone)]
 pub struct InNode {
-    /// A new set gets its master as soon as all its peers have reported.
+    /// The node's deployment. Its number of peers is the size of a broker set, whose first master is elected as soon as
+    /// that many brokers have reported.
     pub deployment: Deployment,
     /// What keeps the node from being ready.
     pub problems: watch::Receiver<ProblemList>,
@@ -109,14 +111,14 @@ impl NameServer {
     ) -> Result<Running, StartError> {
         let Embedding {
             on_update,
-            silence_ms,
+            heartbeat_timeout_ms,
             users,
             node,
         } = embedding;
         let set_size = node.as_ref().map(|node| node.deployment.peers.len());
         let keys = config.to_arc();
-        let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
-        let kv = KvConfig::load(keys.kv_config_path.clone(), most)?;
+        let max_kv_bytes = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
+        let kv = KvConfig::load(keys.kv_config_path.clone(), max_kv_bytes)?;
         let has_broker_users = users.is_some();
         let access = if keys.acl_enable || has_broker_users {
             let settings = crate::handler::access_settings(&keys);
@@ -138,7 +140,7 @@ impl NameServer {
                     peers,
                     &keys,
                     client,
-                    Brokers::with_heartbeat_timeout(silence_ms).with_set_size(set_size),
+                    Brokers::with_heartbeat_timeout(heartbeat_timeout_ms).with_set_size(set_size),
                     access.is_some(),
                 )?)
             }
@@ -159,10 +161,10 @@ impl NameServer {
             master_addresses: Default::default(),
             access_addresses: Default::default(),
             open_sets: Default::default(),
-            changing_order: Mutex::default(),
+            order_lock: Mutex::default(),
             registered: DashMap::new(),
-            slow: Semaphore::new(keys.max_slow_requests),
-            waiting: Semaphore::new(keys.max_waiting_requests),
+            slow_permits: Semaphore::new(keys.max_slow_requests),
+            waiting_permits: Semaphore::new(keys.max_waiting_requests),
             started: Instant::now(),
             stopping: AtomicBool::new(false),
             on_update,
@@ -241,7 +243,7 @@ impl Running {
     pub fn why_no_vote(&self) -> Option<String> {
         let consensus = self.state.consensus.as_ref()?;
         let general = match (consensus.leader(), consensus.is_voter()) {
-            (Some(_), true) if self.state.warms_up() => "it waits for the masters to register",
+            (Some(_), true) if self.state.is_warming_up() => "it waits for the masters to register",
             (Some(_), true) => return None,
             (Some(_), false) => "it is joining the other name servers",
             (None, _) => "the name servers have no leader",
@@ -304,22 +306,31 @@ impl Running {
     fn spawn_timers(&self, keys: &NamesrvConfig) {
         let period = Duration::from_millis(keys.scan_not_active_broker_interval);
         let state = self.state.clone();
-        self.every(FIRST_SCAN.min(period), period, move || state.scan());
+        self.spawn_periodic(FIRST_SCAN_DELAY.min(period), period, move || state.scan());
         let state = self.state.clone();
-        self.every(KV_LOG.0, KV_LOG.1, move || state.kv.log());
+        self.spawn_periodic(KV_LOG.0, KV_LOG.1, move || state.kv.log());
         if self.state.consensus.is_some() {
             let state = self.state.clone();
-            self.every(ADOPTION, ADOPTION, move || state.hand_in_orders());
+            self.spawn_periodic(
+                ORDER_MIGRATION_INTERVAL,
+                ORDER_MIGRATION_INTERVAL,
+                move || state.migrate_orders_to_catalog(),
+            );
         }
         if let Some(access) = &self.state.access {
-            tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));
+            tokio::spawn(access.clone().watch(ACL_RELOAD_INTERVAL, self.stop.clone()));
             let follows = follow_administrators(self.state.clone());
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(follows));
         }
     }
 
     /// Runs `work` regularly on a thread that may block, until the server stops.
-    fn every(&self, first: Duration, period: Duration, work: impl Fn() + Send + Sync + 'static) {
+    fn spawn_periodic(
+        &self,
+        first: Duration,
+        period: Duration,
+        work: impl Fn() + Send + Sync + 'static,
+    ) {
         let stop = self.stop.clone();
         let work = Arc::new(work);
         tokio::spawn(async move {

@@ -21,7 +21,7 @@ pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
 /// As [`name_server`], but it replaces a master that has been silent for this long.
 pub fn name_server_with_silence(keys: &Keys, silence: Duration) -> minimq_namesrv::Running {
     let embedding = minimq_namesrv::internal::Embedding {
-        silence_ms: silence.as_millis().try_into().unwrap(),
+        heartbeat_timeout_ms: silence.as_millis().try_into().unwrap(),
         ..Default::default()
     };
     minimq_namesrv::internal::start(name_server_config(keys), embedding).unwrap()

@@ -1,6 +1,6 @@
-//! Access control (`aclEnable`). Requests that change something must be signed by an admin account; registrations may
-//! also be signed by one of `brokerAccessKeys`. Only admin accounts may read a catalog. Any other code that is in
-//! neither [`OPEN`] nor [`CHANGING`] is not served.
+//! The name server's access control (`aclEnable`). Requests that change something must be signed by an admin account;
+//! registrations may also be signed by one of `brokerAccessKeys`. Only admin accounts may read a catalog (a cluster's
+//! shared settings). Any other code that is in neither `PUBLIC_CODES` nor `MUTATING_CODES` is not served.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::catalog::{self, CommandLog};
 use crate::config::NamesrvConfig;
 
 /// Requests that need no account: those that only read, and the report of a proxy, which has none.
-const OPEN: &[i32] = &[
+const PUBLIC_CODES: &[i32] = &[
     request::GET_ROUTEINFO_BY_TOPIC,
     request::GET_BROKER_CLUSTER_INFO,
     request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
@@ -38,8 +38,9 @@ const OPEN: &[i32] = &[
     kv::GET_KV_CONFIG_BY_VALUE,
 ];
 
-/// Requests that change routes, KV configuration or settings. 322 counts as a sign of life of a broker.
-const CHANGING: &[i32] = &[
+/// Requests that change routes, KV configuration or settings. `QUERY_DATA_VERSION` is included because it keeps a
+/// broker's registration alive.
+const MUTATING_CODES: &[i32] = &[
     request::PUT_KV_CONFIG,
     request::DELETE_KV_CONFIG,
     request::REGISTER_BROKER,
@@ -57,7 +58,7 @@ const CHANGING: &[i32] = &[
 ];
 
 /// Requests that brokers send.
-const OF_BROKERS: [i32; 4] = [
+const BROKER_CODES: [i32; 4] = [
     request::REGISTER_BROKER,
     request::UNREGISTER_BROKER,
     request::QUERY_DATA_VERSION,
@@ -71,34 +72,35 @@ const CLOSED_TO_GATEWAYS: &str = "this name server has no access control, and it
 pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     let grants = config
         .broker_accounts()
-        .flat_map(|key| OF_BROKERS.map(|code| (code, key.to_owned())))
+        .flat_map(|key| BROKER_CODES.map(|code| (code, key.to_owned())))
         .collect();
     AclSettings {
         default_file: config.acl_file.clone(),
         folder: None,
-        admin_codes: [CHANGING, &catalog::REQUEST_CODES].concat(),
+        admin_codes: [MUTATING_CODES, &catalog::REQUEST_CODES].concat(),
         grants,
     }
 }
 
 /// Keeps the Super users of the catalogs in force as admin accounts, so that an operator has one password for all roles.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // A broker's file of users has them already.
+    // A name server that shares a broker's user file already has these users.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {
         return;
     };
-    // A name server that lags must still be let in by the others, so their own account stays as the file has it.
+    // The account with which name servers sign keeps its definition in the ACL file, so that the others still admit a
+    // name server whose catalog lags.
     let own_account = state.config.get().access_key.clone();
     let mut catalogs = consensus.catalogs().subscribe();
-    let mut in_force = Vec::new();
+    let mut applied_revisions = Vec::new();
     loop {
         let revisions = catalogs.borrow_and_update().user_revisions();
-        if revisions != in_force {
+        if revisions != applied_revisions {
             let users = catalogs.borrow().users();
             access.set_fixed_users(CatalogUsers::administrators(&users, own_account.as_deref()));
-            in_force = revisions;
+            applied_revisions = revisions;
         }
         if catalogs.changed().await.is_err() {
             return;
@@ -133,7 +135,8 @@ impl State {
             .map(drop)
     }
 
-    /// The servers of one program share an account, and need each other before a broker has written its users.
+    /// Whether the request is signed with the account that the servers embedded in one program share. They must reach
+    /// each other before the broker has written its user file.
     fn is_from_own_program(&self, request: &Command) -> bool {
         let keys = self.config.get();
         let (Some(name), Some(secret)) = (&keys.access_key, &keys.secret_key) else {
@@ -145,8 +148,9 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Without access control of its own, a name server trusts the clients of a gateway only if all brokers do.
-    fn is_closed_to(&self, connection: &Connection) -> bool {
+    /// Whether to refuse a client that connects through a proxy's gateway. A name server without access control trusts
+    /// such clients only if all brokers do.
+    fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;
         }
@@ -161,7 +165,7 @@ impl State {
         connection: &Connection,
     ) -> Result<(), Refusal> {
         let Some(access) = &self.access else {
-            if !OPEN.contains(&request.code) && self.is_closed_to(connection) {
+            if !PUBLIC_CODES.contains(&request.code) && self.refuses_gateway_client(connection) {
                 return Err(Refusal::With(
                     response::NO_PERMISSION,
                     CLOSED_TO_GATEWAYS.to_owned(),
@@ -169,24 +173,24 @@ impl State {
             }
             return Ok(());
         };
-        if OPEN.contains(&request.code) {
+        if PUBLIC_CODES.contains(&request.code) {
             return Ok(());
         }
-        if !CHANGING.contains(&request.code) {
+        if !MUTATING_CODES.contains(&request.code) {
             return Err(Refusal::not_supported(request.code));
         }
         self.check(access, request, connection)
             .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
     }
 
-    /// A catalog holds passwords, so no white list stands in for the signature.
+    /// Requires an admin's signature. An address whitelist is not enough, because a catalog holds passwords.
     pub(super) fn check_catalog_access(
         &self,
         request: &Command,
         connection: &Connection,
     ) -> Result<(), map::Refusal> {
         let Some(access) = &self.access else {
-            if self.is_closed_to(connection) {
+            if self.refuses_gateway_client(connection) {
                 return Err(map::Refusal::new(
                     Reason::Denied,
                     CLOSED_TO_GATEWAYS.to_owned(),
@@ -207,15 +211,15 @@ impl State {
         Err(map::Refusal::new(Reason::Denied, remark))
     }
 
-    /// Begins the audit line of a change by an operator. What servers send all the time has none.
+    /// Starts the audit record of an operator's change. Routine requests between servers are not audited.
     pub(super) fn audit(
         &self,
         request: &Command,
         connection: &Connection,
     ) -> Option<AuditedChange> {
         let access = self.access.as_ref()?;
-        let is_routine = OF_BROKERS.contains(&request.code) || request.code == request::AGREE;
-        let is_change = CHANGING.contains(&request.code) || catalog::is_change(request.code);
+        let is_routine = BROKER_CODES.contains(&request.code) || request.code == request::AGREE;
+        let is_change = MUTATING_CODES.contains(&request.code) || catalog::is_change(request.code);
         if is_routine || !is_change {
             return None;
         }

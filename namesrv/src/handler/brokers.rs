@@ -1,4 +1,5 @@
-//! Requests about brokers: 103, 104, 322, 106, 205, 327 (`RouteInfoManager` of RocketMQ 4.9.8).
+//! The name server's handlers for requests about brokers: registration, unregistration, data version, cluster info,
+//! topology and write permission (`RouteInfoManager` of RocketMQ 4.9.8).
 
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
@@ -16,7 +17,7 @@ use minimq_protocol::internal::gateway::{
 };
 use minimq_remoting::Connection;
 
-use super::{Answered, Patience, Refusal, State, done, log, log_after};
+use super::{HandlerResult, LockMode, Refusal, State, log_changes, log_changes_with, success};
 use crate::catalog;
 use crate::registry::{Registration, Unregistration};
 
@@ -25,8 +26,8 @@ impl State {
         &self,
         request: &Command,
         connection: &Connection,
-        patience: Patience,
-    ) -> Answered {
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         let header: RegisterBrokerRequest<'_> = request.header()?;
         let version = request.version;
         if version < 0 {
@@ -64,14 +65,14 @@ impl State {
         };
         let catalogs = self.clusters_with_catalog();
         let has_catalog = catalogs.contains(header.cluster_name);
-        let mut registry = self.registry(patience)?;
-        let known = self
+        let mut registry = self.registry(lock_mode)?;
+        let previous_master = self
             .view
             .directory()
             .brokers
             .get(header.broker_name)
             .and_then(|broker| broker.data().broker_addrs.remove(&0));
-        let replaced = known.filter(|addr| {
+        let replaced = previous_master.filter(|addr| {
             header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
         });
         let registered = registry
@@ -102,14 +103,14 @@ impl State {
                 };
             }
         }
-        log(&registered.changes);
+        log_changes(&registered.changes);
         self.registered.insert(connection.id(), connection.clone());
         if connection.is_closed() {
             // The connection may have ended before it was added here. Then nothing else would remove the broker.
             self.registered.remove(&connection.id());
             self.connection_closed(connection.id());
         }
-        let mut answer = done(request).with_header(&RegisterBrokerResponse {
+        let mut answer = success(request).with_header(&RegisterBrokerResponse {
             ha_server_addr: registered.ha_server_addr.as_deref(),
             master_addr: registered.master_addr.as_deref(),
         });
@@ -133,10 +134,10 @@ impl State {
         &self,
         request: &Command,
         connection: &Connection,
-        patience: Patience,
-    ) -> Answered {
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         let header: UnRegisterBrokerRequest<'_> = request.header()?;
-        let changes = self.registry(patience)?.unregister(&Unregistration {
+        let changes = self.registry(lock_mode)?.unregister(&Unregistration {
             addr: header.broker_addr,
             connection: connection.id(),
         });
@@ -150,19 +151,23 @@ impl State {
                 ""
             }
         );
-        log_after(&changes, true);
-        Ok(done(request))
+        log_changes_with(&changes, true);
+        Ok(success(request))
     }
 
-    pub(super) fn query_data_version(&self, request: &Command, patience: Patience) -> Answered {
+    pub(super) fn query_data_version(
+        &self,
+        request: &Command,
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         let header: QueryDataVersionRequest<'_> = request.header()?;
         let version = DataVersion::from_json(&request.body)
             .map_err(|error| Refusal::error(format!("the body is not a data version: {error}")))?;
         let now_ms = self.now_ms();
         let (changed, stored) =
-            self.registry(patience)?
+            self.registry(lock_mode)?
                 .query_data_version(header.broker_addr, version, now_ms);
-        let answer = done(request).with_header(&QueryDataVersionResponse { changed });
+        let answer = success(request).with_header(&QueryDataVersionResponse { changed });
         Ok(match stored {
             Some(stored) => answer.with_body(stored.to_wire()),
             None => answer,
@@ -181,13 +186,13 @@ impl State {
         } else {
             self.view.cluster_info()
         };
-        self.add_fingerprints(request, done(request).with_body(info.to_json(flavour)))
+        self.add_fingerprints(request, success(request).with_body(info.to_json(flavour)))
     }
 
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
         let mut topology = Topology::default();
-        topology.is_in_doubt = self.warms_up()
+        topology.is_in_doubt = self.is_warming_up()
             || self
                 .consensus
                 .as_ref()
@@ -215,29 +220,39 @@ impl State {
         topology
     }
 
-    pub(super) fn wipe_write_permission(&self, request: &Command, patience: Patience) -> Answered {
+    pub(super) fn wipe_write_permission(
+        &self,
+        request: &Command,
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         let header: WipeWritePermOfBrokerRequest<'_> = request.header()?;
         let (topics, changes) = self
-            .registry(patience)?
+            .registry(lock_mode)?
             .wipe_write_permission(header.broker_name);
-        log(&changes);
-        Ok(done(request).with_header(&WipeWritePermOfBrokerResponse {
-            wipe_topic_count: count(topics),
-        }))
+        log_changes(&changes);
+        Ok(
+            success(request).with_header(&WipeWritePermOfBrokerResponse {
+                wipe_topic_count: saturating_i32(topics),
+            }),
+        )
     }
 
-    pub(super) fn add_write_permission(&self, request: &Command, patience: Patience) -> Answered {
+    pub(super) fn add_write_permission(
+        &self,
+        request: &Command,
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         let header: AddWritePermOfBrokerRequest<'_> = request.header()?;
         let (topics, changes) = self
-            .registry(patience)?
+            .registry(lock_mode)?
             .add_write_permission(header.broker_name);
-        log(&changes);
-        Ok(done(request).with_header(&AddWritePermOfBrokerResponse {
-            add_topic_count: count(topics),
+        log_changes(&changes);
+        Ok(success(request).with_header(&AddWritePermOfBrokerResponse {
+            add_topic_count: saturating_i32(topics),
         }))
     }
 }
 
-fn count(topics: usize) -> i32 {
+fn saturating_i32(topics: usize) -> i32 {
     i32::try_from(topics).unwrap_or(i32::MAX)
 }

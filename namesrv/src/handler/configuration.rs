@@ -1,4 +1,5 @@
-//! Changes of settings at run time: 318, 319 (`DefaultRequestProcessor` of RocketMQ 4.9.8).
+//! Handles the requests that change and read the name server's configuration at run time (`DefaultRequestProcessor` of
+//! RocketMQ 4.9.8).
 
 use minimq_common::config::{UpdateError, find_key};
 use minimq_common::properties_file::PropertiesFile;
@@ -7,12 +8,16 @@ use minimq_protocol::code::response;
 use minimq_protocol::internal::health::DEPLOYMENT;
 use minimq_remoting::Connection;
 
-use super::{Answered, Refusal, State, done};
+use super::{HandlerResult, Refusal, State, success};
 use crate::config::{NamesrvConfig, is_forbidden};
 
 impl State {
     /// Changes all the given settings, or none if one is unknown, forbidden, without effect, or wrong.
-    pub(super) fn update_config(&self, request: &Command, connection: &Connection) -> Answered {
+    pub(super) fn update_config(
+        &self,
+        request: &Command,
+        connection: &Connection,
+    ) -> HandlerResult {
         if self.node_problems.is_some() {
             return Err(Refusal::error(
                 "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For other values, run \
@@ -20,12 +25,12 @@ impl State {
             ));
         }
         let peer = connection.peer();
-        let wanted = PropertiesFile::parse(&request.body)
+        let requested = PropertiesFile::parse(&request.body)
             .map_err(|_| Refusal::error("string2Properties error"))?;
         let config = self.config.get();
-        for entry in wanted.entries() {
+        for entry in requested.entries() {
             let key = entry.key.trim();
-            // The list has the key's own name, the request may use an alias.
+            // The request may use an alias, but the list of forbidden keys has canonical names.
             let name = find_key::<NamesrvConfig>(key).map_or(key, |key| key.name);
             if is_forbidden(name, &config) || is_forbidden(key, &config) {
                 tracing::warn!(%peer, "change of {key} refused: no request may change it");
@@ -35,7 +40,7 @@ impl State {
                 ));
             }
         }
-        let update = self.config.update(&wanted).map_err(|error| {
+        let update = self.config.update(&requested).map_err(|error| {
             if matches!(error, UpdateError::NotStored(_)) {
                 tracing::error!(%peer, "{error}");
             } else {
@@ -59,11 +64,11 @@ impl State {
             );
         }
         (self.on_update)(&update, &self.config.get());
-        Ok(done(request))
+        Ok(success(request))
     }
 
     pub(super) fn show_config(&self, request: &Command) -> Command {
-        let mut answer = done(request).with_body(self.config.export());
+        let mut answer = success(request).with_body(self.config.export());
         for (name, value) in self.own_problems().to_fields() {
             answer.ext.push(name, &value);
         }

@@ -1,4 +1,5 @@
-//! Passes the [fingerprints](minimq_protocol::internal::fingerprint) of brokers on to clients.
+//! Passes the [fingerprints](minimq_protocol::internal::fingerprint) that brokers register on to clients. A fingerprint
+//! lets a client notice that it has reached a different broker with the same name and address.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::fingerprint::{
@@ -9,7 +10,7 @@ use super::State;
 use crate::registry::Registry;
 
 impl State {
-    /// Called for each accepted registration.
+    /// Stores the fingerprint of an accepted registration. When one is added, those of departed brokers are dropped.
     pub(super) fn record_fingerprint(&self, addr: &str, request: &Command, registry: &Registry) {
         let mut known = self.fingerprints.write();
         let Some(fingerprint) = request.ext.get(FINGERPRINT_FIELD) else {

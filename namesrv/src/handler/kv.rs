@@ -1,4 +1,6 @@
-//! KV configuration: 100, 101, 102, 219, and 217, 218 by value (`KVConfigManager` of RocketMQ 4.9.8).
+//! Handles the requests that put, get, delete and list the name server's key-value configuration (`KVConfigManager` of
+//! RocketMQ 4.9.8). The namespace of ordered topics has its own accessors, because its values may be replicated with
+//! Raft.
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -7,7 +9,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::{Command, HeaderError};
 
-use super::{Answered, Refusal, State, done};
+use super::{HandlerResult, Refusal, State, success};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
 /// In RocketMQ 3.x: returns the keys with a value. In 5.x this code means something else.
@@ -21,7 +23,7 @@ pub(super) fn is_by_value(request: &Command) -> bool {
 }
 
 impl State {
-    pub(super) fn put_kv(&self, request: &Command) -> Answered {
+    pub(super) fn put_kv(&self, request: &Command) -> HandlerResult {
         let header: PutKVConfigRequest<'_> = request.header().map_err(|error| match error {
             HeaderError::Missing {
                 field: "namespace" | "key",
@@ -42,10 +44,10 @@ impl State {
             header.key,
             value
         );
-        Ok(done(request))
+        Ok(success(request))
     }
 
-    pub(super) fn get_kv(&self, request: &Command) -> Answered {
+    pub(super) fn get_kv(&self, request: &Command) -> HandlerResult {
         let header: GetKVConfigRequest<'_> = request.header()?;
         let value = match header.namespace {
             ORDER_TOPIC_CONFIG => self.order_of(header.key),
@@ -55,7 +57,7 @@ impl State {
         Ok(with_value(request, &value))
     }
 
-    pub(super) fn delete_kv(&self, request: &Command) -> Answered {
+    pub(super) fn delete_kv(&self, request: &Command) -> HandlerResult {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         match header.namespace {
             ORDER_TOPIC_CONFIG => self.store_order(header.key, None)?,
@@ -66,10 +68,10 @@ impl State {
             header.namespace,
             header.key
         );
-        Ok(done(request))
+        Ok(success(request))
     }
 
-    pub(super) fn list_kv(&self, request: &Command) -> Answered {
+    pub(super) fn list_kv(&self, request: &Command) -> HandlerResult {
         let header: GetKVListByNamespaceRequest<'_> = request.header()?;
         let list = match header.namespace {
             ORDER_TOPIC_CONFIG => self.orders(),
@@ -81,11 +83,11 @@ impl State {
                 format!("No config item, Namespace: {}", header.namespace),
             )
         })?;
-        Ok(done(request).with_body(list.to_wire()))
+        Ok(success(request).with_body(list.to_wire()))
     }
 
-    /// The header field `key` holds the value.
-    pub(super) fn get_kv_by_value(&self, request: &Command) -> Answered {
+    /// Returns the keys that have a given value. Despite its name, the header field `key` holds that value.
+    pub(super) fn get_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: GetKVConfigRequest<'_> = request.header()?;
         let keys = self
             .kv
@@ -94,8 +96,8 @@ impl State {
         Ok(with_value(request, &keys))
     }
 
-    /// The header field `key` holds the value.
-    pub(super) fn delete_kv_by_value(&self, request: &Command) -> Answered {
+    /// Deletes the keys that have a given value. Despite its name, the header field `key` holds that value.
+    pub(super) fn delete_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         self.kv
             .delete_value(header.namespace, header.key)
@@ -105,12 +107,12 @@ impl State {
             header.key,
             header.namespace
         );
-        Ok(done(request))
+        Ok(success(request))
     }
 }
 
 fn with_value(request: &Command, value: &str) -> Command {
-    done(request).with_header(&GetKVConfigResponse { value: Some(value) })
+    success(request).with_header(&GetKVConfigResponse { value: Some(value) })
 }
 
 fn no_item(header: &GetKVConfigRequest<'_>) -> Refusal {

@@ -1,9 +1,10 @@
 //! Handles requests (`DefaultRequestProcessor` of RocketMQ 4.9.8). [`Handler`] receives them from a connection and
 //! calls the function for the request code, which is in `brokers`, `topics`, `kv` or `configuration`.
 //!
-//! Requests for routes are answered at once from the view. Requests that may take long (large registrations, lists of
-//! many topics, writing files) or would wait for the registry's lock are postponed. They run on another thread at the
-//! end of the read, together with all that came after them, so that the order is kept.
+//! Route requests are answered at once from the view, the registry's read-only side. Requests that may take long (large
+//! registrations, lists of many topics, writing files) or would wait for the registry's lock are postponed. Once all
+//! requests from the same socket read are decoded, they run on a blocking thread, together with all that came after
+//! them, so that the order is kept.
 
 mod access;
 mod brokers;
@@ -44,7 +45,7 @@ const LARGE_BODY: usize = 8 * 1024;
 /// With more topics than this, requests that visit all of them run on another thread.
 const MANY_TOPICS: usize = 500;
 /// Limit in bytes of the answers to postponed requests of one read. Further requests are answered "system busy".
-const PUT_ASIDE_BYTES: usize = 16 << 20;
+const MAX_POSTPONED_ANSWER_BYTES: usize = 16 << 20;
 
 /// How long after its start a name server waits for the elected masters. Clients wait 3 s for a route.
 const WARM_UP: Duration = Duration::from_millis(2_500);
@@ -60,31 +61,32 @@ pub(crate) struct State {
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) kv: KvConfig,
-    /// The `masterAddress` of each set that has one.
+    /// The `masterAddress` (a load balancer) of each broker set that has one.
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
     /// The `remotingAccessAddr` of each set that has one.
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
-    /// By the address of each broker that has one.
+    /// The fingerprint that each broker has registered, by broker address.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
-    /// The sets whose masters admit anybody.
+    /// The broker sets whose masters admit any client.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
-    pub(crate) changing_order: Mutex<()>,
+    /// Serializes changes to the configurations of ordered topics.
+    pub(crate) order_lock: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
     /// Whether `access` includes the users of a broker in the same program.
     pub(crate) has_broker_users: bool,
-    /// What keeps its node from being ready; `None` outside of `minimq node`.
+    /// What keeps the enclosing `minimq node` from being ready; `None` outside of a node.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
     pub(crate) deployment: Option<Deployment>,
-    /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
+    /// This name server's Raft member; `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
     pub(crate) registered: DashMap<u64, Connection>,
     /// Limits how many connections run postponed requests at the same time.
-    pub(crate) slow: Semaphore,
+    pub(crate) slow_permits: Semaphore,
     /// Limits how many connections run postponed requests or wait to do so.
-    pub(crate) waiting: Semaphore,
+    pub(crate) waiting_permits: Semaphore,
     pub(crate) started: Instant,
     pub(crate) stopping: AtomicBool,
     pub(crate) on_update: OnUpdate,
@@ -92,11 +94,11 @@ pub(crate) struct State {
 
 /// Whether a request may wait for the registry's lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Patience {
+enum LockMode {
     /// No: it runs on a connection's task.
-    None,
+    NonBlocking,
     /// Yes: it runs on a thread for slow requests.
-    Endless,
+    Blocking,
 }
 
 /// Why a request cannot be answered with success, or not yet.
@@ -107,7 +109,7 @@ enum Refusal {
     WouldWait,
 }
 
-type Answered = Result<Command, Refusal>;
+type HandlerResult = Result<Command, Refusal>;
 
 impl From<HeaderError> for Refusal {
     fn from(error: HeaderError) -> Self {
@@ -127,7 +129,7 @@ impl Refusal {
 }
 
 /// An answer with code 0 and nothing else.
-fn done(request: &Command) -> Command {
+fn success(request: &Command) -> Command {
     Command::response_to(request, response::SUCCESS)
 }
 
@@ -137,17 +139,17 @@ impl State {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    fn registry(&self, patience: Patience) -> Result<MutexGuard<'_, Registry>, Refusal> {
-        match patience {
-            Patience::None => self.registry.try_lock().ok_or(Refusal::WouldWait),
-            Patience::Endless => Ok(self.registry.lock()),
+    fn registry(&self, lock_mode: LockMode) -> Result<MutexGuard<'_, Registry>, Refusal> {
+        match lock_mode {
+            LockMode::NonBlocking => self.registry.try_lock().ok_or(Refusal::WouldWait),
+            LockMode::Blocking => Ok(self.registry.lock()),
         }
     }
 
     /// Removes the brokers whose last registration came on this connection. Waits for the registry's lock.
     fn connection_closed(&self, connection: u64) {
         let changes = self.registry.lock().connection_closed(connection);
-        log(&changes);
+        log_changes(&changes);
     }
 
     /// Removes brokers that have been silent for too long. Waits for the registry's lock.
@@ -164,30 +166,30 @@ impl State {
                 connection.close(CloseReason::Requested("its broker was silent for too long"));
             }
         }
-        log(&changes);
+        log_changes(&changes);
     }
 
     /// Whether this name server has just started, and lacks the routes of masters that it knows of.
-    pub(crate) fn warms_up(&self) -> bool {
+    pub(crate) fn is_warming_up(&self) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             self.started.elapsed() < WARM_UP && !consensus.has_masters_in(&self.view)
         })
     }
 
     /// Whether the answer must wait for registrations.
-    fn comes_early(&self, request: &Command) -> bool {
+    fn must_wait_for_warm_up(&self, request: &Command) -> bool {
         [
             request::GET_ROUTEINFO_BY_TOPIC,
             request::GET_BROKER_CLUSTER_INFO,
             request::GET_KV_CONFIG,
         ]
         .contains(&request.code)
-            && self.warms_up()
+            && self.is_warming_up()
     }
 
     /// Whether the client should ask another name server for this route. A broker keeps its connection, because its
     /// registration would end with it.
-    fn sends_away(&self, request: &Command, connection: &Connection) -> bool {
+    fn should_disconnect(&self, request: &Command, connection: &Connection) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             request.code == request::GET_ROUTEINFO_BY_TOPIC
                 && consensus
@@ -231,11 +233,11 @@ impl State {
         &self,
         request: &Command,
         connection: &Connection,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Option<Command> {
         let access = self.check_access(request, connection);
         let has_passed = access.is_ok();
-        let answer = match access.and_then(|()| self.handle(request, connection, patience)) {
+        let answer = match access.and_then(|()| self.handle(request, connection, lock_mode)) {
             Ok(answer) => answer,
             Err(Refusal::WouldWait) => return None,
             Err(Refusal::With(code, remark)) => {
@@ -262,23 +264,28 @@ impl State {
             .unwrap_or_default()
     }
 
-    fn handle(&self, request: &Command, connection: &Connection, patience: Patience) -> Answered {
+    fn handle(
+        &self,
+        request: &Command,
+        connection: &Connection,
+        lock_mode: LockMode,
+    ) -> HandlerResult {
         match request.code {
             request::GET_ROUTEINFO_BY_TOPIC => {
-                let answer = done(request).with_body(self.route(request)?);
+                let answer = success(request).with_body(self.route(request)?);
                 Ok(self.add_fingerprints(request, answer))
             }
-            request::REGISTER_BROKER => self.register(request, connection, patience),
-            request::UNREGISTER_BROKER => self.unregister(request, connection, patience),
-            request::QUERY_DATA_VERSION => self.query_data_version(request, patience),
+            request::REGISTER_BROKER => self.register(request, connection, lock_mode),
+            request::UNREGISTER_BROKER => self.unregister(request, connection, lock_mode),
+            request::QUERY_DATA_VERSION => self.query_data_version(request, lock_mode),
             request::GET_BROKER_CLUSTER_INFO => Ok(catalog::announce(
                 self.catalogs()
                     .announce_inactive_sets(self.cluster_info(request)),
                 self.clusters_with_catalog(),
             )),
-            request::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_permission(request, patience),
-            request::ADD_WRITE_PERM_OF_BROKER => self.add_write_permission(request, patience),
-            request::DELETE_TOPIC_IN_NAMESRV => self.delete_topic(request, patience),
+            request::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_permission(request, lock_mode),
+            request::ADD_WRITE_PERM_OF_BROKER => self.add_write_permission(request, lock_mode),
+            request::DELETE_TOPIC_IN_NAMESRV => self.delete_topic(request, lock_mode),
             request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
             | request::GET_TOPICS_BY_CLUSTER
             | request::GET_SYSTEM_TOPIC_LIST_FROM_NS
@@ -302,12 +309,12 @@ impl State {
                     .lock()
                     .report(&request.body, sender, connection.id(), self.now_ms())
                     .map_err(Refusal::error)?;
-                Ok(done(request))
+                Ok(success(request))
             }
-            request::GET_TOPOLOGY => Ok(done(request).with_body(self.topology().to_wire())),
+            request::GET_TOPOLOGY => Ok(success(request).with_body(self.topology().to_wire())),
             request::GET_PROXIES => {
                 let list = self.proxies.lock().list(self.now_ms());
-                Ok(done(request).with_body(list.to_wire()))
+                Ok(success(request).with_body(list.to_wire()))
             }
             code => Err(Refusal::not_supported(code)),
         }
@@ -315,12 +322,12 @@ impl State {
 }
 
 impl State {
-    /// Waits for a turn to run postponed requests. Returns `None` at once if too many connections wait already: a
-    /// waiting connection is not read, so its unread requests use memory, and nobody notices if its peer disconnects.
-    async fn turn(&self) -> Option<[SemaphorePermit<'_>; 2]> {
-        let waiting = self.waiting.try_acquire().ok()?;
+    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already: a
+    /// waiting connection is not read, so its unread requests use memory, and a disconnect goes unnoticed.
+    async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
+        let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.
-        let running = self.slow.acquire().await.ok()?;
+        let running = self.slow_permits.acquire().await.ok()?;
         Some([running, waiting])
     }
 }
@@ -363,12 +370,13 @@ impl Service for Handler {
             let responder = answers.later(request.id());
             return consensus.serve_catalog(request, change, responder);
         }
-        if state.sends_away(&request, answers.connection()) {
-            // A stock client stays with a name server that answers, even with an error.
+        if state.should_disconnect(&request, answers.connection()) {
+            // RocketMQ's clients stay with a name server that answers, even with an error.
             let reason = CloseReason::Requested("this name server is cut off from the others");
             return answers.connection().close(reason);
         }
-        if !session.0.is_empty() || state.is_slow(&request) || state.comes_early(&request) {
+        if !session.0.is_empty() || state.is_slow(&request) || state.must_wait_for_warm_up(&request)
+        {
             session.0.push(request);
             return;
         }
@@ -385,7 +393,7 @@ impl Service for Handler {
                 Err(Refusal::WouldWait) => session.0.push(request),
             };
         }
-        match state.answer(&request, answers.connection(), Patience::None) {
+        match state.answer(&request, answers.connection(), LockMode::NonBlocking) {
             Some(answer) => answers.answer(to, answer),
             None => session.0.push(request),
         }
@@ -396,13 +404,16 @@ impl Service for Handler {
             return;
         }
         let requests = std::mem::take(&mut session.0);
-        while requests.iter().any(|request| self.0.comes_early(request)) {
+        while requests
+            .iter()
+            .any(|request| self.0.must_wait_for_warm_up(request))
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let ids: Vec<_> = requests.iter().map(Command::id).collect();
         let connection = answers.connection().clone();
         let state = self.0.clone();
-        let Some(_turn) = self.0.turn().await else {
+        let Some(_permits) = self.0.acquire_slow_permits().await else {
             for to in ids {
                 answers.refuse(to, response::SYSTEM_BUSY, OVERLOAD);
             }
@@ -410,8 +421,8 @@ impl Service for Handler {
         };
         let work = move || answer_all(&state, &requests, &connection);
         match tokio::task::spawn_blocking(work).await {
-            Ok(made) => {
-                for (to, answer) in ids.into_iter().zip(made) {
+            Ok(results) => {
+                for (to, answer) in ids.into_iter().zip(results) {
                     answers.answer(to, answer);
                 }
             }
@@ -446,11 +457,11 @@ impl Service for Handler {
 fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> Vec<Command> {
     let mut bytes = 0;
     let answer = |request: &Command| {
-        if bytes > PUT_ASIDE_BYTES {
+        if bytes > MAX_POSTPONED_ANSWER_BYTES {
             let remark = "[OVERLOAD]system busy: earlier answers on this connection are large; wait for them";
             return Command::response_to(request, response::SYSTEM_BUSY).with_remark(remark);
         }
-        let answer = state.answer(request, connection, Patience::Endless);
+        let answer = state.answer(request, connection, LockMode::Blocking);
         let answer = answer.unwrap_or_else(|| Command::response_to(request, response::SYSTEM_BUSY));
         bytes += answer.body.len();
         answer
@@ -459,12 +470,12 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
 }
 
 /// Logs the changes.
-pub(crate) fn log(changes: &[Change]) {
-    log_after(changes, false);
+pub(crate) fn log_changes(changes: &[Change]) {
+    log_changes_with(changes, false);
 }
 
-/// As [`log`]. After a `planned_stop`, a broker without an address is no cause for a warning.
-fn log_after(changes: &[Change], planned_stop: bool) {
+/// Like `log_changes`. After a `planned_stop`, a broker without an address is no cause for a warning.
+fn log_changes_with(changes: &[Change], planned_stop: bool) {
     for change in changes {
         match change {
             Change::Expired { .. } | Change::LateUnregistration { .. } => {

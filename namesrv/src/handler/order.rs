@@ -1,4 +1,6 @@
-//! Order configurations. That of a topic in a catalog is part of its entry. Any other is in this name server's own KV configuration.
+//! Reads and writes order configurations: the fixed queue lists of ordered topics, such as `broker-a:4;broker-b:4`. If
+//! the topic is in a catalog (a cluster's replicated settings), its configuration is stored there. Otherwise it is in
+//! this name server's local KV file.
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::internal::catalog::map;
@@ -9,17 +11,17 @@ use super::{Refusal, State};
 use crate::catalog::OrderChange;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
-/// In one round. Operators' changes wait meanwhile.
-const MAX_ADOPTED: usize = 50;
+/// Maximum number of configurations migrated to the catalog in one round, because operators' changes wait meanwhile.
+const MAX_MIGRATED_PER_ROUND: usize = 50;
 
 impl State {
     pub(super) fn order_of(&self, topic: &str) -> Option<String> {
         // The file is read first, because a configuration may be on its way from there into the catalog.
-        let own = self.kv.get(ORDER_TOPIC_CONFIG, topic);
-        self.catalogs().order_of(topic).or(own)
+        let local = self.kv.get(ORDER_TOPIC_CONFIG, topic);
+        self.catalogs().order_of(topic).or(local)
     }
 
-    /// `None` if this name server knows nothing about order.
+    /// All order configurations. `None` if there is neither a catalog nor a KV namespace for them.
     pub(super) fn orders(&self) -> Option<KvTable> {
         let mut orders = self.kv.list(ORDER_TOPIC_CONFIG);
         let catalogs = self.catalogs();
@@ -32,24 +34,24 @@ impl State {
         orders
     }
 
-    pub(super) fn set_order(&self, topic: &str, wanted: &str) -> Result<(), Refusal> {
+    pub(super) fn set_order(&self, topic: &str, requested: &str) -> Result<(), Refusal> {
         let order = self
             .catalogs()
-            .corrected_order(topic, self.order_of(topic), wanted)
+            .corrected_order(topic, self.order_of(topic), requested)
             .map_err(Refusal::error)?;
         self.store_order(topic, Some(order))
     }
 
-    /// `None` removes it. Blocks until the change is on disk.
+    /// Stores a topic's configuration, or removes it (`None`). Blocks until the change is on disk.
     pub(super) fn store_order(&self, topic: &str, order: Option<String>) -> Result<(), Refusal> {
-        let _one_at_a_time = self.changing_order.lock();
+        let _one_at_a_time = self.order_lock.lock();
         let change = order.clone().map_or(OrderChange::Remove, OrderChange::Set);
         let is_in_catalog = match self.ask_leader(topic, change) {
             Ok(is_in_catalog) => is_in_catalog,
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
-            // The leader may have an earlier release. The catalog adopts the configuration later.
+            // The leader may run an earlier release. Store the value locally; it is migrated later.
             Err(_) => false,
         };
         match order.filter(|_| !is_in_catalog) {
@@ -60,14 +62,14 @@ impl State {
     }
 
     /// Moves order configurations from the file into the entries of their topics, unchanged. Blocks.
-    pub(crate) fn hand_in_orders(&self) {
-        let _one_at_a_time = self.changing_order.lock();
+    pub(crate) fn migrate_orders_to_catalog(&self) {
+        let _one_at_a_time = self.order_lock.lock();
         let catalogs = self.catalogs();
-        let own = self.kv.list(ORDER_TOPIC_CONFIG).unwrap_or_default().table;
-        for (topic, order) in own
+        let local = self.kv.list(ORDER_TOPIC_CONFIG).unwrap_or_default().table;
+        for (topic, order) in local
             .into_iter()
             .filter(|(topic, _)| catalogs.has_topic(topic))
-            .take(MAX_ADOPTED)
+            .take(MAX_MIGRATED_PER_ROUND)
         {
             if self.ask_leader(&topic, OrderChange::Adopt(order)) != Ok(true) {
                 return;
@@ -81,6 +83,7 @@ impl State {
         }
     }
 
+    /// Sends a change to the Raft leader. Returns whether a catalog has taken it.
     fn ask_leader(&self, topic: &str, change: OrderChange) -> Result<bool, map::Refusal> {
         match self
             .consensus

@@ -1,4 +1,5 @@
-//! Routes and topics: 105, 206, 216, 224, 304, 311 to 313 (`DefaultRequestProcessor` of RocketMQ 4.9.8).
+//! The name server's handlers for route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ
+//! 4.9.8).
 
 use bytes::Bytes;
 use minimq_protocol::Command;
@@ -11,11 +12,11 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::version::V4_9_4;
 
-use super::{Answered, Patience, Refusal, State, done, log};
+use super::{HandlerResult, LockMode, Refusal, State, log_changes, success};
 use crate::registry::{MASTER_ID, UnitList};
 
 impl State {
-    /// Body of answer 105. A plain route allocates only after it has changed.
+    /// The encoded route of a topic. A route that needs no adjustment for the client is cached until it changes.
     pub(super) fn route(&self, request: &Command) -> Result<Bytes, Refusal> {
         // RocketMQ reports a missing topic name as an unknown topic "null".
         let header = request.header().unwrap_or(GetRouteInfoRequest {
@@ -42,7 +43,8 @@ impl State {
         let body = self.view.route(header.topic).and_then(|route| {
             absent.retain(|queues| route.queue_of(&queues.broker_name).is_none());
             let sets = || route.queues().iter().map(|queue| &queue.broker);
-            // Our own clients follow a failover at once, and tools need the members.
+            // Rust clients get the real master instead of a load balancer: they follow a failover at once, and tools
+            // need the brokers' addresses.
             let has_balancers = request.language != Language::Rust && {
                 let addresses = self.master_addresses.read();
                 sets().any(|set| addresses.contains_key(&**set.name()))
@@ -55,10 +57,10 @@ impl State {
             let mut data = route.data(order)?;
             data.queue_datas.extend(absent);
             if has_balancers {
-                self.name_balancers(&mut data);
+                self.substitute_load_balancers(&mut data);
             }
             if needs_master {
-                self.name_stand_ins(&mut data);
+                self.substitute_missing_masters(&mut data);
             }
             Some(data.to_json(flavour).into())
         });
@@ -74,8 +76,9 @@ impl State {
         })
     }
 
-    /// The Go client would keep a route without a master for 30 s. During an election it gets a slave, which holds and forwards its sends.
-    fn name_stand_ins(&self, route: &mut TopicRouteData) {
+    /// Lists a slave as master during an election, because the Go client would cache a route without a master for 30 s.
+    /// The slave holds and forwards the sends.
+    fn substitute_missing_masters(&self, route: &mut TopicRouteData) {
         let Some(consensus) = &self.consensus else {
             return;
         };
@@ -89,8 +92,9 @@ impl State {
         }
     }
 
-    /// The slaves stay in the route, so that they get the heartbeats of consumers before one of them is elected.
-    fn name_balancers(&self, route: &mut TopicRouteData) {
+    /// Replaces each master's address with that of its load balancer (`masterAddress`). The slaves stay in the route,
+    /// so that they get consumers' heartbeats before one of them is elected.
+    fn substitute_load_balancers(&self, route: &mut TopicRouteData) {
         let addresses = self.master_addresses.read();
         for set in &mut route.broker_datas {
             if let Some(balancer) = addresses.get(&set.broker_name)
@@ -102,7 +106,7 @@ impl State {
         }
     }
 
-    pub(super) fn topic_list(&self, request: &Command) -> Answered {
+    pub(super) fn topic_list(&self, request: &Command) -> HandlerResult {
         let view = &self.view;
         let list = match request.code {
             request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => view.all_topics(),
@@ -117,14 +121,14 @@ impl State {
             }
             _ => view.system_topics(),
         };
-        Ok(done(request).with_body(list.to_wire()))
+        Ok(success(request).with_body(list.to_wire()))
     }
 
-    pub(super) fn delete_topic(&self, request: &Command, patience: Patience) -> Answered {
+    pub(super) fn delete_topic(&self, request: &Command, patience: LockMode) -> HandlerResult {
         let header: DeleteTopicFromNamesrvRequest<'_> = request.header()?;
         let cluster = header.cluster_name.filter(|cluster| !cluster.is_empty());
         let changes = self.registry(patience)?.delete_topic(header.topic, cluster);
-        log(&changes);
-        Ok(done(request))
+        log_changes(&changes);
+        Ok(success(request))
     }
 }

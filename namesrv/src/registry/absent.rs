@@ -1,5 +1,5 @@
-//! The broker sets that have lost their last address. Routes forget them at once. Tools ask for them, because otherwise a command for
-//! a whole cluster would leave a stopped broker out and report success.
+//! Remembers the broker sets (a master and its slaves) whose last broker has left the name server. Routes drop them at
+//! once, but admin tools ask for them: a cluster-wide command would otherwise skip a stopped set and report success.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// The names of a cluster and of a set in it.
 type SetName = (Arc<str>, Arc<str>);
 
-/// Each set has the time of the first scan after it left, ms.
+/// The absent sets, each with the time (ms) of the first `expire` call after it left; `None` until then.
 #[derive(Debug, Default)]
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
 

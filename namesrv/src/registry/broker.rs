@@ -39,17 +39,17 @@ impl Broker {
         }
     }
 
-    /// Its name.
+    /// The broker name.
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// Its cluster, from its first registration.
+    /// The cluster given in the broker's first registration.
     pub fn cluster(&self) -> &Arc<str> {
         &self.cluster
     }
 
-    /// Its present addresses and filter servers.
+    /// The current addresses and filter servers.
     pub fn members(&self) -> Arc<Members> {
         self.members
             .read()
@@ -72,7 +72,7 @@ impl Broker {
         }
     }
 
-    /// The broker in the form of answers 105 and 106.
+    /// The broker as it appears in routes and in the cluster info.
     pub fn data(&self) -> BrokerData {
         self.data_of(&self.members())
     }

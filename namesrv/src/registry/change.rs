@@ -1,4 +1,5 @@
-//! [`Change`]: the effect of an event, for the log and for tests.
+//! [`Change`]: what a registration, timeout or admin request has changed in the name server's registry of brokers and
+//! topics. Used for logging and in tests.
 
 use std::fmt;
 use std::sync::Arc;

@@ -71,7 +71,7 @@ impl Default for Rules {
 pub struct Registry {
     view: Arc<View>,
     routes: Routes,
-    live: HashMap<Arc<str>, Live>,
+    live: HashMap<Arc<str>, LiveAddress>,
     filter_servers: HashMap<Arc<str>, Arc<[String]>>,
     /// For each connection, the addresses whose last registration came on it.
     connections: HashMap<u64, BTreeSet<Arc<str>>>,
@@ -82,7 +82,7 @@ pub struct Registry {
 
 /// A registered address.
 #[derive(Debug, Clone)]
-struct Live {
+struct LiveAddress {
     last_update_ms: i64,
     version: DataVersion,
     connection: u64,
@@ -113,8 +113,8 @@ impl Registry {
         self.live.len()
     }
 
-    /// Whether a broker should register (322), and the version that it registered last. If it need not register, the
-    /// request counts as a sign of life.
+    /// Returns whether the broker must register again, and the version that it registered last. If it need not, the
+    /// query counts as a heartbeat.
     pub fn query_data_version(
         &mut self,
         addr: &str,
@@ -151,7 +151,8 @@ impl Registry {
         broker.publish(members);
     }
 
-    fn set_live(&mut self, addr: &Arc<str>, live: Live) -> bool {
+    /// Records a registered address. Returns whether it is new.
+    fn set_live(&mut self, addr: &Arc<str>, live: LiveAddress) -> bool {
         let connection = live.connection;
         let before = self.live.insert(addr.clone(), live);
         if let Some(before) = &before
@@ -182,8 +183,8 @@ impl Registry {
             return;
         }
         let route = self.routes.get(queues);
-        if let Some(mut place) = self.view.topics.get_mut(topic) {
-            *place = route;
+        if let Some(mut slot) = self.view.topics.get_mut(topic) {
+            *slot = route;
         } else {
             self.view.topics.insert(topic.into(), route);
         }

@@ -103,6 +103,7 @@ struct Model {
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// By topic and broker.
     registered_perms: BTreeMap<(String, String), i32>,
+    /// By address: the time of the last update, the data version, and the connection.
     live: BTreeMap<String, (i64, DataVersion, u64)>,
     filters: BTreeMap<String, Vec<String>>,
 }
@@ -124,6 +125,8 @@ fn topic_config(&(name, queues, perm): &(&'static str, i32, i32)) -> TopicConfig
 }
 
 impl Model {
+    /// Applies an event. A registration returns the master's address and whether it was refused; a query returns
+    /// whether the version has changed.
     fn apply(&mut self, event: &Event) -> Option<(Option<String>, bool)> {
         match event {
             Event::Register {
@@ -141,12 +144,12 @@ impl Model {
                     .iter()
                     .map(|topic| (topic.0, topic_config(topic)))
                     .collect();
-                let is_part = topics.len() == 1;
+                let is_partial = topics.len() == 1;
                 let has_id = self
                     .brokers
                     .get(*broker)
                     .is_some_and(|(_, addrs)| addrs.contains_key(id));
-                if is_part && !(has_id && self.live.contains_key(*addr)) {
+                if is_partial && !(has_id && self.live.contains_key(*addr)) {
                     return Some((None, true));
                 }
                 let names = self.clusters.entry((*cluster).into()).or_default();
@@ -154,7 +157,7 @@ impl Model {
                 let mut first = !self.brokers.contains_key(*broker);
                 let new = || ((*cluster).to_owned(), BTreeMap::new());
                 let addrs = &mut self.brokers.entry((*broker).into()).or_insert_with(new).1;
-                addrs.retain(|held, at| held == id || at != addr);
+                addrs.retain(|other_id, address| other_id == id || address != addr);
                 first |= addrs.insert(*id, (*addr).into()).is_none();
                 let mut version = version(*number);
                 let known = self.live.get(*addr).map(|live| live.1);
@@ -176,7 +179,7 @@ impl Model {
                         }
                     }
                 }
-                if let Some(known) = known.filter(|_| is_part)
+                if let Some(known) = known.filter(|_| is_partial)
                     && version.counter != known.counter + 1
                 {
                     version = known;
@@ -189,7 +192,7 @@ impl Model {
                     Some(list) => _ = self.filters.insert((*addr).into(), list.clone()),
                 }
                 let master = self.brokers[*broker].1.get(&0).cloned();
-                let master = master.filter(|at| *id != 0 && self.live.contains_key(at));
+                let master = master.filter(|address| *id != 0 && self.live.contains_key(address));
                 return Some((master, false));
             }
             Event::Unregister { addr, connection } => {
@@ -246,7 +249,7 @@ impl Model {
         self.live.remove(addr);
         self.filters.remove(addr);
         for (_, addrs) in self.brokers.values_mut() {
-            addrs.retain(|_, at| at != addr);
+            addrs.retain(|_, address| address != addr);
         }
         self.brokers.retain(|_, (_, addrs)| !addrs.is_empty());
         for names in self.clusters.values_mut() {

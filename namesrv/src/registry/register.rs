@@ -1,21 +1,22 @@
-//! Registration of brokers (`RouteInfoManager` of RocketMQ 4.9.8). It is first checked, then applied as a whole.
+//! Adds a broker's registration to the name server's registry (`RouteInfoManager` of RocketMQ 4.9.8). A registration is
+//! validated first, and then applied as a whole.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use minimq_protocol::body::{DataVersion, TopicConfig};
 
-use super::{Broker, Change, Live, MASTER_ID, Members, Queues, Registry, Route, TopicQueue};
+use super::{Broker, Change, LiveAddress, MASTER_ID, Members, Queues, Registry, Route, TopicQueue};
 
 /// How many topic names a [`Change::Topics`] contains.
-const NAMES_SHOWN: usize = 10;
+const MAX_LOGGED_NAMES: usize = 10;
 
-/// The content of a registration (103).
+/// The content of a `REGISTER_BROKER` request.
 #[derive(Debug, Clone, Copy)]
 pub struct Registration<'a> {
-    /// Its cluster.
+    /// The broker's cluster.
     pub cluster: &'a str,
-    /// Its name.
+    /// The broker name.
     pub broker: &'a str,
     /// Its address for clients, `ip:port`.
     pub addr: &'a str,
@@ -36,16 +37,16 @@ pub struct Registration<'a> {
 impl Registration<'_> {
     /// Whether it contains only one of the broker's topics, as brokers of 4.9.8 send it when a topic is created or
     /// changed. A complete registration contains at least the system topics.
-    fn is_part(&self) -> bool {
+    fn is_partial(&self) -> bool {
         self.topics.len() == 1
     }
 
     /// The version to remember. A partial registration reports one change. If the change before it is unknown, the
     /// old version is kept, so that the next complete registration counts as changed.
-    fn version_behind(&self, known: Option<DataVersion>) -> DataVersion {
+    fn version_to_store(&self, known: Option<DataVersion>) -> DataVersion {
         match known {
             Some(known)
-                if self.is_part() && self.version.counter != known.counter.wrapping_add(1) =>
+                if self.is_partial() && self.version.counter != known.counter.wrapping_add(1) =>
             {
                 known
             }
@@ -133,7 +134,8 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// With a catalog, a set loses a topic without any tool telling the name servers. So its registrations also delete routes.
+    /// Like `register`. With `has_catalog`, a changed registration also removes the topics that it lacks: brokers that
+    /// follow a catalog of cluster settings delete topics without any tool notifying the name servers.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -149,12 +151,12 @@ impl Registry {
         // If a slave has become master, its old entry is removed.
         members
             .addrs
-            .retain(|other, held| *other == id || &**held != addr);
+            .retain(|other, member_addr| *other == id || &**member_addr != addr);
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
         let changed = known_version != Some(registration.version);
         self.check(registration)?;
-        if registration.is_part() && known_version.is_none() {
+        if registration.is_partial() && known_version.is_none() {
             return Err(Refused::PartOfUnknown {
                 broker: registration.broker.into(),
                 addr: addr.into(),
@@ -179,9 +181,9 @@ impl Registry {
         }
         let new = self.set_live(
             &addr,
-            Live {
+            LiveAddress {
                 last_update_ms: now_ms,
-                version: registration.version_behind(known_version),
+                version: registration.version_to_store(known_version),
                 connection: registration.connection,
                 ha_server_addr: registration.ha_server_addr.into(),
             },
@@ -200,7 +202,7 @@ impl Registry {
         // The addresses are published first, then the names, then the topics, so that readers never see a topic
         // without a broker.
         self.publish(&broker, members);
-        self.enter(registration.cluster, &broker);
+        self.add_to_cluster(registration.cluster, &broker);
         if id == MASTER_ID {
             let mirrors_deletions = has_catalog || self.rules.mirror_deletions;
             changes.extend(self.store_topics(&broker, registration, changed, mirrors_deletions));
@@ -264,8 +266,8 @@ impl Registry {
         for topic in topics.values() {
             fits("topic name", &topic.topic_name)?;
         }
-        let most = self.view.topic_count() + topics.len();
-        if most > rules.max_topics {
+        let upper_bound = self.view.topic_count() + topics.len();
+        if upper_bound > rules.max_topics {
             let new = |topic: &&TopicConfig| !self.view.topics.contains_key(&*topic.topic_name);
             let count = self.view.topic_count() + topics.values().filter(new).count();
             if count > rules.max_topics {
@@ -279,7 +281,7 @@ impl Registry {
     }
 
     /// Adds the broker to its cluster.
-    fn enter(&self, cluster: &str, broker: &Arc<Broker>) {
+    fn add_to_cluster(&self, cluster: &str, broker: &Arc<Broker>) {
         let directory = self.view.directory();
         let listed = directory
             .clusters
@@ -335,7 +337,11 @@ impl Registry {
         // Another broker name may have the same address.
         for broker in self.view.directory().brokers.values() {
             let members = broker.members();
-            if members.addrs.values().any(|held| held == addr) {
+            if members
+                .addrs
+                .values()
+                .any(|member_addr| member_addr == addr)
+            {
                 self.publish(broker, (*members).clone());
             }
         }
@@ -347,7 +353,7 @@ impl Registry {
         &mut self,
         broker: &Arc<Broker>,
         registration: &Registration<'_>,
-        is_new: bool,
+        is_new_version: bool,
         mirrors_deletions: bool,
     ) -> Option<Change> {
         let topics = registration.topics;
@@ -355,20 +361,20 @@ impl Registry {
         let mut names = Vec::new();
         for topic in topics.values().filter(|topic| !topic.topic_name.is_empty()) {
             let is_here = |route: Arc<Route>| route.queue_of(broker.name()).is_some();
-            if !is_new && self.view.route(&topic.topic_name).is_some_and(is_here) {
+            if !is_new_version && self.view.route(&topic.topic_name).is_some_and(is_here) {
                 continue;
             }
             match self.store_queue(&topic.topic_name, TopicQueue::new(broker, topic)) {
-                Stored::Same => continue,
-                Stored::Created => created += 1,
-                Stored::Changed => changed += 1,
+                StoreOutcome::Same => continue,
+                StoreOutcome::Created => created += 1,
+                StoreOutcome::Changed => changed += 1,
             }
-            if names.len() < NAMES_SHOWN {
+            if names.len() < MAX_LOGGED_NAMES {
                 names.push(topic.topic_name.clone());
             }
         }
-        let removed = if mirrors_deletions && is_new && !registration.is_part() {
-            self.remove_others(broker, topics)
+        let removed = if mirrors_deletions && is_new_version && !registration.is_partial() {
+            self.remove_unlisted_topics(broker, topics)
         } else {
             0
         };
@@ -381,7 +387,7 @@ impl Registry {
         })
     }
 
-    fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> Stored {
+    fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> StoreOutcome {
         if let Some(wiped) = self.wiped.get_mut(&**queue.broker.name()) {
             wiped.remove(topic);
         }
@@ -389,26 +395,26 @@ impl Registry {
         let Some(route) = self.view.route(topic) else {
             queues.push(queue);
             self.put_queues(topic, &queues);
-            return Stored::Created;
+            return StoreOutcome::Created;
         };
         let known = route.queues();
-        let place = known.binary_search_by(|other| other.broker.name().cmp(queue.broker.name()));
-        if let Ok(at) = place
+        let position = known.binary_search_by(|other| other.broker.name().cmp(queue.broker.name()));
+        if let Ok(at) = position
             && known.get(at) == Some(&queue)
         {
-            return Stored::Same;
+            return StoreOutcome::Same;
         }
         queues.extend(known.iter().cloned());
-        match place {
+        match position {
             Ok(at) => queues[at] = queue,
             Err(at) => queues.insert(at, queue),
         }
         self.put_queues(topic, &queues);
-        Stored::Changed
+        StoreOutcome::Changed
     }
 
     /// Removes the broker from all topics except these.
-    fn remove_others(
+    fn remove_unlisted_topics(
         &mut self,
         broker: &Arc<Broker>,
         topics: &BTreeMap<String, TopicConfig>,
@@ -424,7 +430,7 @@ impl Registry {
     }
 }
 
-enum Stored {
+enum StoreOutcome {
     Same,
     Created,
     Changed,

@@ -1,5 +1,5 @@
-//! Removes brokers and topics. An address is removed from the table of live addresses, from the filter servers, and
-//! from every broker that has it.
+//! Removes brokers and topics from the name server's registry. An address is removed from the table of live addresses,
+//! from the filter servers, and from every broker name that has it.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{Broker, Change, Members, Registry, TopicQueue};
 /// that one remains.
 #[derive(Debug, Clone, Copy)]
 pub struct Unregistration<'a> {
-    /// Its address.
+    /// The broker's address.
     pub addr: &'a str,
     /// The connection of this request.
     pub connection: u64,
@@ -105,12 +105,15 @@ impl Registry {
         let mut empty = Vec::new();
         for broker in self.view.directory().brokers.values() {
             let mut members = (*broker.members()).clone();
-            let ids = members.addrs.iter().filter(|(_, held)| **held == addr);
+            let ids = members
+                .addrs
+                .iter()
+                .filter(|(_, member_addr)| **member_addr == addr);
             let ids: Vec<i64> = ids.map(|(id, _)| *id).collect();
             if ids.is_empty() {
                 continue;
             }
-            members.addrs.retain(|_, held| *held != addr);
+            members.addrs.retain(|_, member_addr| *member_addr != addr);
             if members.addrs.is_empty() {
                 empty.push(broker.clone());
             } else {

@@ -83,13 +83,13 @@ pub(super) type Queues = SmallVec<[TopicQueue; 4]>;
 #[derive(Debug)]
 pub struct Route {
     queues: Box<[TopicQueue]>,
-    /// The answers in both flavours, each with the generation it was made from.
-    standard: ArcSwapOption<Made>,
-    fastjson: ArcSwapOption<Made>,
+    /// The cached answers, one for each JSON flavour.
+    standard: ArcSwapOption<CachedBody>,
+    fastjson: ArcSwapOption<CachedBody>,
 }
 
 #[derive(Debug)]
-struct Made {
+struct CachedBody {
     generation: u64,
     body: Option<Bytes>,
 }
@@ -115,32 +115,32 @@ impl Route {
             .find(|queue| &**queue.broker.name() == broker)
     }
 
-    /// Body of answer 105 without order configuration. It is made again only after a broker has changed. `None` if no
-    /// broker has an address.
+    /// The encoded answer to a route request, without order configuration. It is cached until a broker changes. `None`
+    /// if no broker has an address.
     pub fn body(&self, flavour: Flavour) -> Option<Bytes> {
-        let place = match flavour {
+        let cache = match flavour {
             Flavour::Standard => &self.standard,
             Flavour::Fastjson => &self.fastjson,
         };
-        // Read before the members: if they change in between, the answer is newer than its generation and is made
-        // again. The numbers of the brokers only grow, so an equal sum means that all of them are equal.
+        // Read the generation before the members: if they change in between, the body is merely encoded again next
+        // time. The brokers' generations only grow, so an equal sum means that none has changed.
         let generation = self.generation();
-        if let Some(made) = &*place.load()
-            && made.generation == generation
+        if let Some(cached) = &*cache.load()
+            && cached.generation == generation
         {
-            return made.body.clone();
+            return cached.body.clone();
         }
         let body = self
             .data(None)
             .map(|data| Bytes::from(data.to_json(flavour)));
-        place.store(Some(Arc::new(Made {
+        cache.store(Some(Arc::new(CachedBody {
             generation,
             body: body.clone(),
         })));
         body
     }
 
-    /// The content of answer 105. `None` as in [`body`](Self::body).
+    /// The answer to a route request, not yet encoded. `None` if no broker has an address.
     pub fn data(&self, order_topic_conf: Option<String>) -> Option<TopicRouteData> {
         let mut data = TopicRouteData {
             order_topic_conf,
@@ -162,8 +162,8 @@ impl Route {
     }
 
     fn generation(&self) -> u64 {
-        let numbers = self.queues.iter().map(|queue| queue.broker.generation());
-        numbers.fold(0, u64::wrapping_add)
+        let generations = self.queues.iter().map(|queue| queue.broker.generation());
+        generations.fold(0, u64::wrapping_add)
     }
 }
 
@@ -183,25 +183,25 @@ impl Hash for Route {
 
 /// An `Arc<Route>` that a hash set finds by its queues.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Shared(Arc<Route>);
+struct InternedRoute(Arc<Route>);
 
-impl Borrow<[TopicQueue]> for Shared {
+impl Borrow<[TopicQueue]> for InternedRoute {
     fn borrow(&self) -> &[TopicQueue] {
         &self.0.queues
     }
 }
 
-/// All routes, each once.
+/// Interns routes, so that equal ones are stored once.
 #[derive(Debug, Default)]
 pub(super) struct Routes {
-    all: HashSet<Shared>,
+    all: HashSet<InternedRoute>,
     /// The number of routes after the last sweep, and of those added since.
     kept: usize,
-    new: usize,
+    added: usize,
 }
 
 /// Unused routes are searched for only after at least this many new ones.
-const NEW_ROUTES: usize = 1024;
+const SWEEP_THRESHOLD: usize = 1024;
 
 impl Routes {
     /// The route with these queues. They must be sorted by broker name and not be empty.
@@ -210,11 +210,11 @@ impl Routes {
             return known.0.clone();
         }
         let route = Arc::new(Route::new(queues));
-        self.all.insert(Shared(route.clone()));
-        self.new += 1;
+        self.all.insert(InternedRoute(route.clone()));
+        self.added += 1;
         // Each change of a topic leaves an unused route behind. Sweep when there are more new routes than were in
         // use.
-        if self.new > self.kept + NEW_ROUTES {
+        if self.added > self.kept + SWEEP_THRESHOLD {
             self.sweep();
         }
         route
@@ -224,7 +224,7 @@ impl Routes {
     pub(super) fn sweep(&mut self) {
         self.all.retain(|route| Arc::strong_count(&route.0) > 1);
         self.all.shrink_to(self.all.len() * 2);
-        (self.kept, self.new) = (self.all.len(), 0);
+        (self.kept, self.added) = (self.all.len(), 0);
     }
 
     #[cfg(test)]

@@ -42,7 +42,7 @@ pub enum UnitList {
     Unit,
     /// 312: topics with a unit subscription.
     HasUnitSub,
-    /// 313: those of 312 that are not unit topics.
+    /// 313: topics with a unit subscription that are not unit topics.
     HasUnitSubUnunit,
 }
 
@@ -69,7 +69,7 @@ impl View {
         broker.is_some_and(|broker| broker.members().addrs.contains_key(&MASTER_ID))
     }
 
-    /// Answer 106.
+    /// The answer to `GET_BROKER_CLUSTER_INFO`: all brokers and clusters.
     pub fn cluster_info(&self) -> ClusterInfo {
         let directory = self.directory();
         ClusterInfo {
@@ -89,19 +89,19 @@ impl View {
         }
     }
 
-    /// Answer 106, whose clusters also name the sets that have recently lost their last address.
+    /// Like `cluster_info`, but the clusters also list the broker names that have recently lost their last address.
     pub(crate) fn cluster_info_with_absent_sets(&self) -> ClusterInfo {
         let mut info = self.cluster_info();
         self.absent.add_to(&mut info);
         info
     }
 
-    /// Answer 206: all topics, sorted.
+    /// All topics, sorted.
     pub fn all_topics(&self) -> TopicList {
         self.topics_with(|_| true)
     }
 
-    /// Answer 224: topics with queues at a broker of the cluster. Empty if the cluster is unknown.
+    /// The topics with queues at a broker of the cluster. Empty if the cluster is unknown.
     pub fn topics_of_cluster(&self, cluster: &str) -> TopicList {
         let directory = self.directory();
         let Some(names) = directory.clusters.get(cluster) else {
@@ -114,7 +114,7 @@ impl View {
         })
     }
 
-    /// Answers 311, 312, 313. Uses the flag of the topic's first broker.
+    /// The topics selected by their unit flags (RocketMQ's unit mode). Uses the flags at the topic's first broker.
     pub fn unit_topics(&self, list: UnitList) -> TopicList {
         self.topics_with(|queues| {
             let flag = queues.first().map_or(0, |queue| queue.topic_sys_flag);
@@ -126,8 +126,8 @@ impl View {
         })
     }
 
-    /// Answer 304: the names of clusters and brokers, because each broker has topics with these names, and the
-    /// address of one broker.
+    /// The names of clusters and brokers, because each broker has system topics with these names, and the address of
+    /// one broker.
     pub fn system_topics(&self) -> TopicList {
         let directory = self.directory();
         let names: BTreeSet<&Arc<str>> = directory
@@ -146,11 +146,11 @@ impl View {
         }
     }
 
-    fn topics_with(&self, wanted: impl Fn(&[TopicQueue]) -> bool) -> TopicList {
+    fn topics_with(&self, predicate: impl Fn(&[TopicQueue]) -> bool) -> TopicList {
         let mut topic_list: Vec<String> = self
             .topics
             .iter()
-            .filter(|entry| wanted(entry.value().queues()))
+            .filter(|entry| predicate(entry.value().queues()))
             .map(|entry| entry.key().to_string())
             .collect();
         topic_list.sort_unstable();
