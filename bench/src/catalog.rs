@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use minimq_protocol::body::{BrokerReplicasInfo, TopicConfig, TopicRouteData, TopicsToSet};
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::map::{Status, StatusQuery};
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::address::reserve;
 
@@ -260,16 +260,16 @@ impl<'o> Cluster<'o> {
         let begun = Instant::now();
         let broker = self.start_broker(name, 0, &[&format!("brokerClusterName={cluster}")])?;
         let wanted = if cluster == CLUSTER {
-            Standing::Member
+            CatalogMembership::Member
         } else {
-            Standing::NoCatalog
+            CatalogMembership::NoCatalog
         };
         wait_for("a new set", || {
             let answer = call_once(
                 self.routed_master(name)?,
                 &Command::request(request::GET_CATALOG_STANDING),
             )?;
-            let report = StandingReport::from_json(&answer.body)?;
+            let report = MembershipReport::from_json(&answer.body)?;
             ensure!(
                 report.serves && report.standing == wanted,
                 "its standing is {}",

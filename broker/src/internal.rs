@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minimq_common::acl::internal::CatalogUsers;
 use minimq_common::config::Config;
 use minimq_common::monitoring::Monitored;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 use minimq_protocol::internal::health::{Deployment, ProblemList};
 use tokio::sync::watch;
 
@@ -74,7 +74,7 @@ pub struct Membership {
     /// `minInSyncReplicas`.
     pub required: usize,
     /// Whether it follows the catalog.
-    pub standing: Standing,
+    pub standing: CatalogMembership,
     /// It is the master, and follows a catalog that has never had a user.
     pub catalog_has_had_no_user: bool,
     /// Its users come from a catalog.

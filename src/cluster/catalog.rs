@@ -5,7 +5,7 @@ use std::time::Duration;
 use minimq_broker::broker::Running;
 use minimq_broker::internal::{StoreAccess, membership, until_caught_up};
 use minimq_common::config::Invalid;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::ClusterBuilder;
 use super::broker_keys::BrokerPlan;
@@ -115,14 +115,14 @@ impl ClusterBuilder {
         let is_wanted =
             self.name_server_setup.keeps_catalog && self.catalog != CatalogMode::IfPresent;
         let standings = Vec::from_iter(masters.iter().map(|master| membership(master).standing));
-        if !is_wanted || standings == vec![Standing::Member; self.brokers] {
+        if !is_wanted || standings == vec![CatalogMembership::Member; self.brokers] {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
         // The only set was restored. No other set depends on the catalog, so the settings of the backup win.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
-            && standings == [Standing::Outside];
+            && standings == [CatalogMembership::Outside];
         let outcome = if is_restored {
             let set = masters[0].broker.config.get().broker.broker_name.clone();
             minimq_mqadmin::internal::join_catalog(name_servers, tls, account, &set).await

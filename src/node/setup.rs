@@ -6,7 +6,7 @@ use minimq_broker::internal::Membership;
 use minimq_client::Client;
 use minimq_client::internal::builder_inside_server;
 use minimq_protocol::body::UserInfo;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::key::{ADMIN, ClusterKey};
 use super::roles::Roles;
@@ -95,8 +95,8 @@ impl<'s> Setup<'s> {
         }
         let set = &settings.place.set;
         match member.standing {
-            Standing::Member => {}
-            Standing::Outside => {
+            CatalogMembership::Member => {}
+            CatalogMembership::Outside => {
                 return Ok(Some(format!(
                     "{set} is outside of the cluster's catalog: see `mqadmin cluster join {set} --dry-run`"
                 )));
@@ -135,7 +135,7 @@ impl<'s> Setup<'s> {
         let settings = self.settings;
         let lacks_catalog = matches!(
             member.standing,
-            Standing::NoCatalog | Standing::Lost | Standing::Outside
+            CatalogMembership::NoCatalog | CatalogMembership::Lost | CatalogMembership::Outside
         );
         if lacks_catalog
             && self

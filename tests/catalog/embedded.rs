@@ -7,7 +7,7 @@ use minimq::{Cluster, ClusterBuilder, Data, Role};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::map::{Reason, Refusal};
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_remoting::{Credentials, RequestSigner};
 use minimq_testkit::Program;
 use serde_json::json;
@@ -39,9 +39,9 @@ fn followed(broker: &str) -> String {
     let answer = Wire::connect(broker)
         .unwrap()
         .call(&Command::request(request::GET_CATALOG_STANDING));
-    let report = StandingReport::from_json(&answer.body).unwrap();
+    let report = MembershipReport::from_json(&answer.body).unwrap();
     assert!(
-        report.serves && report.standing == Standing::Member,
+        report.serves && report.standing == CatalogMembership::Member,
         "{report:?}"
     );
     report.applied.unwrap().id

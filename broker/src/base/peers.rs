@@ -14,7 +14,7 @@ use minimq_protocol::header::{
     FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_protocol::internal::sickness::{Verdict, Vitals};
 use minimq_remoting::internal::NameServers;
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
@@ -116,7 +116,7 @@ pub(crate) trait Peers: Send + Sync {
     /// The way to the catalog.
     fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers>;
 
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport>;
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport>;
 
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes>;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_protocol::internal::catalog::map::{self, Read, Reason, Update};
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
@@ -175,7 +175,7 @@ impl Catalog {
         drop(self.log.journal.writer()?);
         self.leave_if_restored().await?;
         if !self.is_enabled() {
-            self.publish_verdict(&sync, MembershipVerdict::of(Standing::NoCatalog));
+            self.publish_verdict(&sync, MembershipVerdict::of(CatalogMembership::NoCatalog));
             return Ok(());
         }
         if let Err(refusal) = self.serve_if_nothing_is_missing(sync.term).await {
@@ -277,12 +277,12 @@ impl Catalog {
         }
         let master = self.ask_master().await?;
         self.remove_restore_marker()?;
-        let is_outside = master.standing == Standing::Outside && !master.serves;
+        let is_outside = master.standing == CatalogMembership::Outside && !master.serves;
         if is_outside {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);
         }
         self.view.lock().verdict = is_outside.then(|| MembershipVerdict {
-            membership: Standing::Outside,
+            membership: CatalogMembership::Outside,
             reason: master.trouble.clone(),
         });
         if !master.is_master || !master.is_caught_up {
@@ -306,7 +306,7 @@ impl Catalog {
         Ok(())
     }
 
-    async fn ask_master(&self) -> Result<StandingReport, Refusal> {
+    async fn ask_master(&self) -> Result<MembershipReport, Refusal> {
         let addresses = self.replication.master.places();
         let address = addresses
             .ok_or_else(|| Refusal::error("its set has no master"))?

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{GroupEntry, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{self, Entry, Opaque, Reason};
-use minimq_protocol::internal::catalog::sets::{Join, SetSettings, Standing};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSettings};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_store::StoreError;
 use minimq_store::backup::LEAVE_CATALOG;
@@ -76,7 +76,7 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        if self.membership() != Standing::Member
+        if self.membership() != CatalogMembership::Member
             && let Some(key) = may_block(|| first_change(&join.own, &self.local_values()))
         {
             return conflict(format!(
@@ -105,7 +105,7 @@ impl Catalog {
     pub(super) fn is_empty_store(&self) -> bool {
         let is_user = |key: &String| matches!(Kind::split(key), Some((Kind::User, _)));
         self.local_copy().version().is_none()
-            && self.membership() != Standing::Outside
+            && self.membership() != CatalogMembership::Outside
             && self.local_settings().values.keys().all(is_user)
     }
 

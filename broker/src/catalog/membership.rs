@@ -7,7 +7,7 @@ use std::sync::Arc;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::DroppedMarks;
 use minimq_protocol::internal::catalog::map::{Update, Version};
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
@@ -17,7 +17,7 @@ use super::kinds::is_journalled;
 use super::{Catalog, MembershipVerdict, SyncState};
 
 impl MembershipVerdict {
-    pub(super) fn of(membership: Standing) -> Self {
+    pub(super) fn of(membership: CatalogMembership) -> Self {
         Self {
             membership,
             reason: None,
@@ -29,7 +29,7 @@ impl MembershipVerdict {
             "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the copies of the sets"
         );
         Self {
-            membership: Standing::Lost,
+            membership: CatalogMembership::Lost,
             reason: Some(reason),
         }
     }
@@ -39,7 +39,7 @@ impl MembershipVerdict {
             "{set} does not follow the cluster's catalog, because it {why}: run `mqadmin cluster join {set}`"
         );
         Self {
-            membership: Standing::Outside,
+            membership: CatalogMembership::Outside,
             reason: Some(reason),
         }
     }
@@ -55,7 +55,8 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         // Fails until the journal is writable: before that, the tables may not reflect the end of the log.
         drop(self.log.journal.writer()?);
-        let was_member = self.view.lock().verdict == Some(MembershipVerdict::of(Standing::Member));
+        let was_member =
+            self.view.lock().verdict == Some(MembershipVerdict::of(CatalogMembership::Member));
         let is_incremental = was_member && !update.is_whole;
         sync.update_count += 1;
         sync.can_read_incrementally = true;
@@ -77,10 +78,10 @@ impl Catalog {
             self.initialize_copy(&content, content.version.revision)?;
         }
         let verdict = self.evaluate_membership(&content, is_incremental);
-        if verdict.membership == Standing::Member {
+        if verdict.membership == CatalogMembership::Member {
             return self.apply_catalog(sync, &content, !is_incremental);
         }
-        if verdict.membership == Standing::Outside
+        if verdict.membership == CatalogMembership::Outside
             && self.may_adopt_users_before_join(&content.version)
         {
             self.apply_user_entries(&content);
@@ -115,9 +116,11 @@ impl Catalog {
         self.apply_user_entries(content);
         let applied = self.apply(sync, content);
         match applied {
-            Ok(()) => self.publish_verdict(sync, MembershipVerdict::of(Standing::Member)),
+            Ok(()) => self.publish_verdict(sync, MembershipVerdict::of(CatalogMembership::Member)),
             // The broker has not caught up, but as a member it can still revoke a user.
-            Err(_) => self.view.lock().verdict = Some(MembershipVerdict::of(Standing::Member)),
+            Err(_) => {
+                self.view.lock().verdict = Some(MembershipVerdict::of(CatalogMembership::Member))
+            }
         }
         self.rounds.send_replace(());
         applied
@@ -129,7 +132,7 @@ impl Catalog {
         let (set, leader_version) = (&self.identity.name, &content.version);
         let Some(local_version) = self.local_copy().version() else {
             return match leader_version.revision {
-                0 => MembershipVerdict::of(Standing::NoCatalog),
+                0 => MembershipVerdict::of(CatalogMembership::NoCatalog),
                 _ => MembershipVerdict::outside(set, "is restored or has settings of its own"),
             };
         };
@@ -151,7 +154,7 @@ impl Catalog {
                 "has missed deletions of topics that the catalog no longer lists",
             )
         } else {
-            MembershipVerdict::of(Standing::Member)
+            MembershipVerdict::of(CatalogMembership::Member)
         }
     }
 
@@ -189,10 +192,10 @@ impl Catalog {
             tracing::warn!("{reason}");
         }
         // Logged as a warning because it retracts the warning to run `cluster join`: `minimq node` joins automatically.
-        if verdict.membership == Standing::Member
+        if verdict.membership == CatalogMembership::Member
             && previous
                 .as_ref()
-                .is_some_and(|previous| previous.membership == Standing::Outside)
+                .is_some_and(|previous| previous.membership == CatalogMembership::Outside)
         {
             tracing::warn!(
                 "{} follows the cluster's catalog now: no join is needed",
@@ -200,14 +203,14 @@ impl Catalog {
             );
         }
         match verdict.membership {
-            Standing::NoCatalog => catch_up.withdraw_announcement(),
-            Standing::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
+            CatalogMembership::NoCatalog => catch_up.withdraw_announcement(),
+            CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
         let before = catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
-            (Standing::NoCatalog | Standing::Member, _) => Phase::Current,
-            (Standing::Outside, Phase::Waiting) => Phase::AdminsOnly,
-            (Standing::Outside, Phase::Stale) if previous.is_none() => Phase::AdminsOnly,
+            (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,
+            (CatalogMembership::Outside, Phase::Waiting) => Phase::AdminsOnly,
+            (CatalogMembership::Outside, Phase::Stale) if previous.is_none() => Phase::AdminsOnly,
             _ => phase,
         });
         if (before == Phase::AdminsOnly) != (catch_up.state().phase == Phase::AdminsOnly)

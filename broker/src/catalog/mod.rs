@@ -42,7 +42,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 use minimq_remoting::internal::CatalogClient;
 use minimq_store::Store;
 use tokio::sync::watch;
@@ -127,7 +127,7 @@ pub(crate) struct View {
 /// Whether this set is a member of the catalog, and if not, why.
 #[derive(Clone, PartialEq)]
 struct MembershipVerdict {
-    membership: Standing,
+    membership: CatalogMembership,
     /// Why the set is not a member, and how to fix that.
     reason: Option<String>,
 }
@@ -150,7 +150,7 @@ impl Catalog {
     pub(crate) fn latest(&self) -> Option<Arc<Content>> {
         let is_master = !self.config.get().is_slave();
         let view = self.view.lock();
-        (is_master && view.verdict == Some(MembershipVerdict::of(Standing::Member)))
+        (is_master && view.verdict == Some(MembershipVerdict::of(CatalogMembership::Member)))
             .then(|| view.content.clone())
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minimq_protocol::internal::catalog::map::Progress;
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use minimq_protocol::refusal::RefusalKind;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(120);
 const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
-    pub(crate) fn membership(&self) -> Standing {
+    pub(crate) fn membership(&self) -> CatalogMembership {
         let decided = self
             .view
             .lock()
@@ -32,17 +32,17 @@ impl Catalog {
             .as_ref()
             .map(|verdict| verdict.membership);
         decided.unwrap_or_else(|| match self.local_copy().version() {
-            _ if !self.is_enabled() => Standing::NoCatalog,
-            Some(_) if self.log.catch_up.is_current() => Standing::Member,
-            _ => Standing::CatchingUp,
+            _ if !self.is_enabled() => CatalogMembership::NoCatalog,
+            Some(_) if self.log.catch_up.is_current() => CatalogMembership::Member,
+            _ => CatalogMembership::CatchingUp,
         })
     }
 
-    pub(crate) fn report(&self) -> StandingReport {
+    pub(crate) fn report(&self) -> MembershipReport {
         // Read this flag before the version, so that the version, for which a slave waits, covers the whole catch-up.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
-        let mut report = StandingReport::default();
+        let mut report = MembershipReport::default();
         report.applied = self.local_copy().version();
         // Tools assume that the broker keys of the reported version are in effect.
         self.keys.refresh();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{DroppedMarks, MAX_MARKS, Mark};
+use minimq_protocol::internal::catalog::entries::{DroppedMarks, MAX_TOMBSTONES, Mark};
 use minimq_protocol::internal::catalog::map::Entry;
 use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_store::QueueOffset;
@@ -192,7 +192,7 @@ fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
 /// Makes room for one more tombstone, and records the revision of the newest one dropped.
 fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
     let mut tombstones: Vec<&Entry> = content.of_kind(Kind::Mark).collect();
-    let excess = (tombstones.len() + 1).saturating_sub(MAX_MARKS);
+    let excess = (tombstones.len() + 1).saturating_sub(MAX_TOMBSTONES);
     tombstones.sort_by_key(|tombstone| tombstone.revision);
     for tombstone in &tombstones[..excess] {
         edits.remove(Kind::Mark, tombstone.name());

@@ -14,7 +14,7 @@ use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest, PurgeTopicRequest,
     PurgeTopicResponse,
 };
-use minimq_protocol::internal::catalog::sets::{MARK_FIELD, SETS_FIELD};
+use minimq_protocol::internal::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
@@ -64,7 +64,7 @@ pub(crate) fn delete(
     rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     let DeleteTopicRequest { topic, .. } = request.header()?;
-    let at_all_sets = request.ext.contains(MARK_FIELD);
+    let at_all_sets = request.ext.contains(TOMBSTONE_FIELD);
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
         // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,

@@ -23,7 +23,7 @@ use minimq_protocol::header::{
     FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_remoting::internal::{NameServers, client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
@@ -353,7 +353,7 @@ impl Peers for SimulatedPeers {
         })
     }
 
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport> {
         self.if_reached(broker, self.remote.catalog_standing(broker))
     }
 

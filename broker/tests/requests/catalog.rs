@@ -20,7 +20,7 @@ use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::{Entry, Opaque, Read, Reason, Refusal, Version};
 use minimq_protocol::internal::catalog::sets::{
-    Join, MARK_FIELD, SETS_FIELD, SetSettings, Standing, StandingReport,
+    CatalogMembership, Join, MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD,
 };
 use minimq_remoting::internal::{CatalogClient, FixedNameServers};
 use minimq_remoting::{Answers, Client, Connection, Server, ServerConfig, ServerHandle, Service};
@@ -281,7 +281,7 @@ fn alter(topic: &str, attributes: &str) -> Command {
 }
 
 fn mark(topic: &str) -> Command {
-    delete_topic(topic).with_ext(MARK_FIELD, "true")
+    delete_topic(topic).with_ext(TOMBSTONE_FIELD, "true")
 }
 
 fn delete_group(group: &str) -> Command {
@@ -290,8 +290,8 @@ fn delete_group(group: &str) -> Command {
         .with_ext("removeOffset", "true")
 }
 
-async fn report(broker: &Harness) -> StandingReport {
-    StandingReport::from_json(
+async fn report(broker: &Harness) -> MembershipReport {
+    MembershipReport::from_json(
         &broker
             .call(Command::request(request::GET_CATALOG_STANDING))
             .await
@@ -300,7 +300,7 @@ async fn report(broker: &Harness) -> StandingReport {
     .unwrap()
 }
 
-async fn until_report(broker: &Harness, holds: impl Fn(&StandingReport) -> bool) {
+async fn until_report(broker: &Harness, holds: impl Fn(&MembershipReport) -> bool) {
     until_async("the standing", async || holds(&report(broker).await)).await;
 }
 

@@ -9,7 +9,7 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::{
-    MARK_FIELD, SETS_FIELD, SetSettings, StandingReport,
+    MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD,
 };
 use minimq_protocol::json;
 
@@ -32,9 +32,9 @@ impl Admin {
     }
 
     /// How a broker stands to the catalog (31110).
-    pub async fn catalog_standing(&self, addr: &str) -> Result<StandingReport> {
+    pub async fn catalog_standing(&self, addr: &str) -> Result<MembershipReport> {
         let request = Command::request(request::GET_CATALOG_STANDING);
-        self.fetch(addr, request, StandingReport::from_json).await
+        self.fetch(addr, request, MembershipReport::from_json).await
     }
 
     /// A master's settings as entries, and its copy of the catalog (31111).
@@ -74,7 +74,7 @@ impl Admin {
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
         )
-        .with_ext(MARK_FIELD, "true");
+        .with_ext(TOMBSTONE_FIELD, "true");
         let answer = self.call_long(addr, request).await?;
         Ok(answer.ext.get(TROUBLE).map(str::to_owned))
     }

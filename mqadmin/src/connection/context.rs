@@ -12,7 +12,7 @@ use minimq_client::internal::builder_inside_server;
 use minimq_client::{Admin, Client, Credentials, Error};
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::credentials;
 use super::reachability::{Needs, Reach};
@@ -297,7 +297,7 @@ impl Context {
     /// Routes leave out a set that is outside its cluster's catalog, whatever messages it has.
     async fn note_outsider(&self, set: &str, master: &str, topic: &str) {
         let report = self.admin.catalog_standing(master).await;
-        if !report.is_ok_and(|report| report.standing == Standing::Outside) {
+        if !report.is_ok_and(|report| report.standing == CatalogMembership::Outside) {
             return;
         }
         let stats = self.admin.topic_stats_at(master, topic).await;

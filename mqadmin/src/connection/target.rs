@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::context::Context;
 use super::reachability::Needs;
@@ -94,7 +94,9 @@ impl Target {
         // A broker that is given by its address needs no name server, and passes a change on by itself.
         let topology = if broker.contains(':') {
             match cx.admin.catalog_standing(broker).await {
-                Ok(report) if report.standing == Standing::Member => cx.topology().await.ok(),
+                Ok(report) if report.standing == CatalogMembership::Member => {
+                    cx.topology().await.ok()
+                }
                 _ => None,
             }
         } else {

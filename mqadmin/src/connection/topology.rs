@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use minimq_client::{Admin, Error};
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::catalog::sets::Standing;
+use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 pub(crate) struct Topology {
     /// Its clusters also name the sets that are down, unless they are retired.
@@ -87,10 +87,13 @@ impl CatalogView {
         while let Some((addr, answer)) = answers.next().await {
             let Ok(report) = answer else { continue };
             if report.is_master
-                && matches!(report.standing, Standing::Member | Standing::CatchingUp)
+                && matches!(
+                    report.standing,
+                    CatalogMembership::Member | CatalogMembership::CatchingUp
+                )
             {
                 chosen = Some((addr, report.sets));
-                if report.standing == Standing::Member && report.trouble.is_none() {
+                if report.standing == CatalogMembership::Member && report.trouble.is_none() {
                     break;
                 }
             }

@@ -7,7 +7,7 @@ use minimq_client::internal::{CatalogClient, catalog_client};
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::map::Read;
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 
 use crate::connection::context::{Context, places};
 use crate::failure::Failure;
@@ -42,7 +42,7 @@ pub(crate) struct SetStatus {
     /// `None` if the catalog does not have the set.
     pub(crate) state: Option<SetState>,
     /// What its master says, or why that is unknown.
-    pub(crate) report: Result<StandingReport, String>,
+    pub(crate) report: Result<MembershipReport, String>,
 }
 
 /// Asks only brokers, so it also works while the catalog is lost.
@@ -58,10 +58,12 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
         )
     });
     let mut reports = BTreeMap::from_iter(answers.await);
-    let newest = reports
-        .values()
-        .flatten()
-        .max_by_key(|report| (report.standing == Standing::Member, revision(report)));
+    let newest = reports.values().flatten().max_by_key(|report| {
+        (
+            report.standing == CatalogMembership::Member,
+            revision(report),
+        )
+    });
     let entries = newest.map(|report| report.sets.clone()).unwrap_or_default();
     let names = info
         .cluster_addr_table
@@ -82,7 +84,7 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
 }
 
 /// Of the broker's copy, whichever catalog that is from.
-pub(crate) fn revision(report: &StandingReport) -> Option<i64> {
+pub(crate) fn revision(report: &MembershipReport) -> Option<i64> {
     report.applied.as_ref().map(|version| version.revision)
 }
 
@@ -100,7 +102,7 @@ impl SetStatus {
     pub(crate) fn has_lost_catalog(&self) -> bool {
         self.report
             .as_ref()
-            .is_ok_and(|report| report.standing == Standing::Lost)
+            .is_ok_and(|report| report.standing == CatalogMembership::Lost)
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {

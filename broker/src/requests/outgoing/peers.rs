@@ -23,7 +23,7 @@ use minimq_protocol::header::{
     ReportMemberResponse, TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
-use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
 use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, ADMITS_ANYBODY_FIELD};
 use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Verdict};
@@ -142,11 +142,11 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<StandingReport> {
+    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport> {
         self.call(
             broker,
             Command::request(request::GET_CATALOG_STANDING),
-            |answer| StandingReport::from_json(&answer.body).map_err(unusable),
+            |answer| MembershipReport::from_json(&answer.body).map_err(unusable),
         )
     }
 

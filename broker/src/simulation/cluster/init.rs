@@ -6,7 +6,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Read, Version};
-use minimq_protocol::internal::catalog::sets::{Join, SetSettings, StandingReport};
+use minimq_protocol::internal::catalog::sets::{Join, MembershipReport, SetSettings};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::simulation::now_ms;
@@ -61,13 +61,13 @@ impl Operator {
         Some(content)
     }
 
-    pub(super) async fn standing(&self) -> Option<StandingReport> {
+    pub(super) async fn standing(&self) -> Option<MembershipReport> {
         let answer = self
             .client
             .call(Command::request(request::GET_CATALOG_STANDING))
             .await
             .ok()?;
-        Some(StandingReport::from_json(&answer.body).unwrap())
+        Some(MembershipReport::from_json(&answer.body).unwrap())
     }
 
     async fn settings(&self) -> Option<SetSettings> {

@@ -11,7 +11,7 @@ use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 use minimq_protocol::internal::catalog::broker_keys::CLUSTER_FIELD;
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::sets::{SETS_FIELD, Standing};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, SETS_FIELD};
 
 use crate::config::BrokerConfig;
 use crate::simulation::actors::group_request;
@@ -329,7 +329,7 @@ impl Operator {
     pub(super) async fn settled_values(&self) -> Option<Vec<i64>> {
         let version = self.read_catalog().await?.version;
         let report = self.standing().await?;
-        if report.standing != Standing::Member
+        if report.standing != CatalogMembership::Member
             || !report.is_caught_up
             || report.applied != Some(version)
         {

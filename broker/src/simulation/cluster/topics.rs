@@ -8,7 +8,7 @@ use minimq_protocol::header::{
     CreateTopicRequest, QueryConsumerOffsetRequest, SendMessageRequest, SendMessageRequestV2,
     SendMessageResponse,
 };
-use minimq_protocol::internal::catalog::sets::{MARK_FIELD, SETS_FIELD};
+use minimq_protocol::internal::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
@@ -84,7 +84,7 @@ impl Operator {
         let mut request =
             Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
         if set.is_none() {
-            request.ext.push(MARK_FIELD, "true");
+            request.ext.push(TOMBSTONE_FIELD, "true");
         }
         let index = self.model.get().deletions.len();
         self.model.get().deletions.push(Deletion {

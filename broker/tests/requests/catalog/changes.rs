@@ -263,7 +263,7 @@ async fn many_topics_take_few_commands_and_records() {
         settings(&b).await.copy.len(),
         site.content().await.entries.len()
     );
-    assert_eq!(report(&b).await.standing, Standing::Member);
+    assert_eq!(report(&b).await.standing, CatalogMembership::Member);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! A mark deletes the messages from before it, once, and no others.
 
-use minimq_protocol::internal::catalog::entries::MAX_MARKS;
+use minimq_protocol::internal::catalog::entries::MAX_TOMBSTONES;
 
 use super::*;
 
@@ -125,7 +125,7 @@ async fn a_set_that_has_missed_a_dropped_mark_has_to_join() {
     b.send("T", &[], "old").await;
     way.cut(true);
     done(&a, mark("T")).await;
-    let keys = Vec::from_iter((1..MAX_MARKS).map(|number| format!("mark/T{number}")));
+    let keys = Vec::from_iter((1..MAX_TOMBSTONES).map(|number| format!("mark/T{number}")));
     site.write(&Vec::from_iter(keys.iter().map(|key| (&**key, "{}"))))
         .await;
     done(&a, mark("Last")).await;

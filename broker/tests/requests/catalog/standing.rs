@@ -11,7 +11,7 @@ async fn a_store_with_settings_serves_on_but_must_join_after_a_start() {
     a.send("T", &[], "own").await;
     refused(&a, mark("T"), "has no catalog").await;
     let read = settings(&a).await;
-    assert_eq!(read.report.standing, Standing::NoCatalog);
+    assert_eq!(read.report.standing, CatalogMembership::NoCatalog);
     assert!(read.own.keys().eq(["topic/T"]), "{:?}", read.own);
     a.create_topic("T", 2).await;
     site.publish("first", Vec::new()).await;
@@ -103,7 +103,7 @@ async fn a_restored_store_skips_the_marks_and_serves_at_once_beside_no_catalog()
     ];
     let apart = plain.time.broker_in(copy, &keys).await;
     until_report(&apart, |report| {
-        report.serves && report.standing == Standing::NoCatalog
+        report.serves && report.standing == CatalogMembership::NoCatalog
     })
     .await;
     assert_eq!(texts(&apart, "T").await, ["saved"]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_client::{Error, ErrorKind};
-use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::time::{Instant, sleep};
 
@@ -141,7 +141,10 @@ impl Wait<'_> {
                 Err(error) if error.code().is_some() => return Some(Lag::Unknown(error)),
                 Err(error) => return Some(Lag::Away(Failure::describe_error_at(addr, &error))),
             };
-            let follows = matches!(report.standing, Standing::Member | Standing::CatchingUp);
+            let follows = matches!(
+                report.standing,
+                CatalogMembership::Member | CatalogMembership::CatchingUp
+            );
             if follows && revision(&report) >= self.wanted {
                 return self.pending(&report);
             }
@@ -166,7 +169,7 @@ impl Wait<'_> {
         }
     }
 
-    fn pending(&self, report: &StandingReport) -> Option<Lag> {
+    fn pending(&self, report: &MembershipReport) -> Option<Lag> {
         let (key, reason) = report
             .pending
             .iter()

@@ -8,7 +8,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::accounts::UserDeletions;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
-use minimq_protocol::internal::catalog::sets::{Join, SetSettings, Standing};
+use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSettings};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_protocol::refusal::RefusalKind;
 
@@ -93,7 +93,7 @@ impl Candidate {
     pub(crate) fn is_member(&self) -> bool {
         matches!(
             self.settings.report.standing,
-            Standing::Member | Standing::CatchingUp
+            CatalogMembership::Member | CatalogMembership::CatchingUp
         )
     }
 
@@ -104,7 +104,7 @@ impl Candidate {
 
     /// Whether it has changes of this catalog that the name servers have lost.
     pub(super) fn is_ahead_of(&self, catalog: &Version) -> bool {
-        self.has_copy_of(catalog) && self.settings.report.standing == Standing::Lost
+        self.has_copy_of(catalog) && self.settings.report.standing == CatalogMembership::Lost
     }
 
     /// Merges its settings into the catalog, and admits it. A member only skips the deletions that it has not dared to apply.

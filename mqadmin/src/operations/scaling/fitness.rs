@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::filters::AttachmentEntry;
-use minimq_protocol::internal::catalog::sets::StandingReport;
+use minimq_protocol::internal::catalog::sets::MembershipReport;
 
 use super::session::Session;
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ impl Fitness {
         set: &str,
         master: &str,
     ) -> Result<Self, Failure> {
-        let StandingReport {
+        let MembershipReport {
             longest_hours,
             lacks_filter_server,
             ..

@@ -1,4 +1,4 @@
-//! The values of users, and of the quotas of accounts.
+//! The entries for users and account quotas in the catalog, the cluster-wide settings that the name servers store.
 
 use std::collections::BTreeSet;
 
@@ -8,31 +8,32 @@ use super::map::Opaque;
 use super::setting::setting;
 
 setting! {
-    /// A user of ACL 2.0. It has a password, so it must reach no journal.
+    /// A user of ACL 2.0. The entry holds a password, so it must never be written to a broker's journal.
     pub struct UserEntry: User {
-        /// Whether its requests are refused.
+        /// Whether the user's requests are refused.
         is_disabled: bool = "disabled";
-        /// Whether it may do everything.
+        /// Whether the user has all rights.
         is_super: bool = "super";
-        /// The secret key with which it signs.
+        /// The secret key with which the user signs requests.
         password: Opaque = "password";
-        /// Its policies that have entries.
+        /// The user's non-empty policies.
         policies: Vec<PolicyInfo> = "policies";
     }
 }
 
 setting! {
-    /// Changes with each deletion of a user, which would otherwise leave no revision behind.
+    /// A counter that changes with each deletion of a user, so that the catalog records the revision of the deletion.
     pub struct UserDeletions: UserDeletions {
-        /// How many there were.
+        /// The number of deletions.
         count: i64 = "count";
     }
 }
 
 setting! {
-    /// The accounts with which the members of a set sign. No other set may change them, because that would stop its replication.
+    /// The accounts with which the brokers of one broker set sign their requests. No other set may change these
+    /// accounts, because that would stop this set's replication.
     pub struct Signers: Signers {
-        /// Their names.
+        /// The account names.
         accounts: BTreeSet<String> = "accounts";
     }
 }

@@ -1,12 +1,14 @@
-//! What requests 25 and 26 can do beyond RocketMQ's: set keys for a whole cluster, and say where values come from.
+//! Extensions to RocketMQ's requests that update (25) and read (26) a broker's configuration: setting keys for a whole
+//! cluster, and reporting where each value comes from.
 
 use std::collections::BTreeMap;
 
 use crate::body::body;
 
-/// In request 25, with any value: the keys go into the catalog. An empty value takes its key out.
+/// A header field of the update request. If present, the keys are stored in the catalog (the cluster-wide settings). A
+/// key with an empty value is removed from it.
 pub const CLUSTER_FIELD: &str = "catalogKeys";
-/// In request 26, with any value: the answer is [`KeyOrigins`], and has this field too.
+/// A header field of the read request. If present, the answer is [`KeyOrigins`], and carries this field too.
 pub const ORIGINS_FIELD: &str = "keyOrigins";
 
 body! {

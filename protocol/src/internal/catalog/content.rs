@@ -1,4 +1,5 @@
-//! A catalog in a reader's memory, and the edits that it wants to propose.
+//! A client's in-memory copy of the catalog (the cluster-wide settings on the name servers), and the edits that it
+//! turns into compare-and-set proposals.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +12,16 @@ use super::setting::{Kind, Setting};
 /// All entries of one version of a catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    /// That version.
+    /// The version of the catalog.
     pub version: Version,
-    /// Whether the name server that has sent it checks access.
+    /// Whether the name server that sent the entries uses access control.
     pub checks_access: bool,
     /// The entries by key.
     pub entries: BTreeMap<String, Entry>,
 }
 
 impl Content {
-    /// Takes the answer to a read. One without a catalog leaves it empty.
+    /// Applies the answer to a read. If the cluster has no catalog, the content becomes empty.
     pub fn update(&mut self, update: Update) {
         if update.is_whole || update.version.is_none() {
             self.entries.clear();
@@ -41,7 +42,7 @@ impl Content {
     /// The value of an entry, if there is one.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The value is malformed.
     pub fn get<T: Setting>(&self, name: &str) -> Result<Option<T>, Refusal> {
         self.entries
             .get(&T::KIND.key(name))
@@ -56,9 +57,10 @@ impl Content {
         entries.take_while(move |entry| entry.key.starts_with(&prefix))
     }
 
-    /// The commands that make these edits: none if their result already holds, and one unless they are too large for that.
+    /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
+    /// limit.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
-        let holds = |key: &String, value: &Option<Opaque>| {
+        let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
         };
         let mut proposals: Vec<Proposal> = Vec::new();
@@ -68,7 +70,7 @@ impl Content {
                 .entries
                 .get(&key)
                 .map_or(ABSENT, |entry| entry.revision);
-            let is_condition = holds(&key, &value);
+            let is_condition = is_unchanged(&key, &value);
             let value = value.filter(|_| !is_condition).map(|value| value.0);
             let bytes = entry_bytes(&key, value.as_deref().unwrap_or_default());
             if bytes > room {
@@ -102,7 +104,7 @@ impl Entry {
     /// Reads the value.
     ///
     /// # Errors
-    /// It is malformed. The remark quotes nothing of it.
+    /// The value is malformed. The error does not quote it, because it may hold a password.
     pub fn decode<T: Setting>(&self) -> Result<T, Refusal> {
         T::decode(&self.value).map_err(|_| {
             let remark = format!(
@@ -114,14 +116,15 @@ impl Entry {
     }
 }
 
-/// Changes of a [`Content`]. One whose result already holds becomes a condition: that entry must not change meanwhile.
+/// Changes to a [`Content`]. An edit that changes nothing becomes a precondition: that entry must not change
+/// concurrently.
 #[derive(Clone, Debug, Default)]
 pub struct Edits {
     /// The new values by key. `None` removes an entry.
     pub values: BTreeMap<String, Option<Opaque>>,
     /// See [`Proposal::is_urgent`].
     pub is_urgent: bool,
-    /// They depend on entries that they do not name, so any other change is a conflict.
+    /// Whether any concurrent change of the catalog is a conflict. For edits that depend on entries outside `values`.
     pub needs_same_revision: bool,
 }
 

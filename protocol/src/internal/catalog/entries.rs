@@ -1,4 +1,5 @@
-//! The values of sets, topics, deleted topics, groups and broker keys.
+//! The entries of the catalog (the cluster-wide settings on the name servers) for broker sets, topics, topic
+//! tombstones, consumer groups and broker configuration keys. A broker set is a master and its slaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -9,19 +10,19 @@ use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
 
 use super::setting::{RawFields, setting};
 
-/// How many [`Mark`]s a catalog keeps.
-pub const MAX_MARKS: usize = 5_000;
+/// Maximum number of tombstones in a catalog.
+pub const MAX_TOMBSTONES: usize = 5_000;
 
 wire_enum! {
-    /// What a broker set is used for.
+    /// The lifecycle state of a broker set.
     #[derive(Default)]
     pub enum SetState {
-        /// It takes topics and messages.
+        /// The set accepts topics and messages.
         #[default]
         Active = "active",
-        /// It takes no new topics, and is read-only in the routes.
+        /// The set accepts no new topics, and is read-only in the routes.
         Draining = "draining",
-        /// Tools no longer wait for it.
+        /// The set is out of use, and tools no longer wait for it.
         Retired = "retired",
     }
 }
@@ -29,11 +30,11 @@ wire_enum! {
 setting! {
     /// A broker set.
     pub struct SetEntry: Set {
-        /// It takes no new messages.
+        /// Whether the set refuses new messages.
         sealed: bool = "sealed";
-        /// What it is used for.
+        /// The lifecycle state.
         state: SetState = "state";
-        /// An empty store has taken the place of its own, so nobody can count the messages that it had.
+        /// Whether the set's store was replaced by an empty one, so that its former messages cannot be counted.
         wiped: bool = "wiped";
     }
 }
@@ -60,7 +61,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// What a set has of a topic that has [left](TopicEntry::left) it.
+    /// The placement at a set that the topic has [left](TopicEntry::left).
     pub const NONE: Self = Self {
         read: 0,
         write: 0,
@@ -163,27 +164,27 @@ wire_enum! {
 }
 
 setting! {
-    /// A change of a topic's placements that is under way.
+    /// A change of a topic's placements that is in progress.
     pub struct Resize {
-        /// The set that is drained or resumed by it.
+        /// The set that this resize drains or resumes, if any.
         for_set: Option<String> = "forSet";
-        /// The placements before it.
+        /// The placements before the resize.
         from: Placements = "from";
-        /// A random number of the tool that drives it.
+        /// A random id of the tool that runs the resize.
         owner: i64 = "owner";
-        /// How far it has come.
+        /// The current step.
         step: ResizeStep = "step";
-        /// The placements after it.
+        /// The placements after the resize.
         to: Placements = "to";
     }
 }
 
 setting! {
-    /// A topic. One for retries or dead letters has only attributes, because each set creates it on first use.
+    /// A topic. A retry or dead-letter topic has only attributes, because each set creates it on first use.
     pub struct TopicEntry: Topic {
         /// Its attributes.
         attributes: Attributes = "attributes";
-        /// The sets that have deleted it without a mark, since it was last changed.
+        /// The sets that have deleted the topic locally, without a tombstone, since it was last changed.
         deleted_at: BTreeSet<String> = "deletedAt";
         /// The sets whose placement was taken away. They keep their messages. Any other set that has the topic adds a placement.
         left: BTreeSet<String> = "left";
@@ -191,9 +192,9 @@ setting! {
         multi_tag: bool = "multiTag";
         /// Its order configuration, such as `broker-a:4;broker-b:4`. Only name servers write it.
         order: Option<String> = "order";
-        /// The resize that is under way.
+        /// The resize in progress, if any.
         resize: Option<Resize> = "resize";
-        /// Where it is.
+        /// The topic's placement at each set that has it.
         sets: Placements = "sets";
         /// `topicSysFlag`.
         sys_flag: i32 = "sysFlag";
@@ -208,7 +209,7 @@ impl TopicEntry {
             .is_some_and(|resize| resize.step != ResizeStep::Shrinking)
     }
 
-    /// Its attribute `reserve.time`.
+    /// The topic's retention: its attribute `reserve.time`.
     pub fn reserved_hours(&self) -> Option<i64> {
         self.attributes.get("reserve.time")?.parse().ok()
     }
@@ -229,7 +230,7 @@ impl TopicEntry {
 }
 
 setting! {
-    /// A topic was deleted at all sets, in the revision of this entry.
+    /// A tombstone: records that a topic was deleted at all sets, at the revision of this entry.
     pub struct Mark: Mark {
         /// When, in ms since 1970.
         at_ms: i64 = "at";
@@ -237,17 +238,18 @@ setting! {
 }
 
 setting! {
-    /// Old marks were dropped.
+    /// Records that old tombstones were dropped.
     pub struct DroppedMarks: DroppedMarks {
-        /// The revision of the newest of them. A set with an older copy may have missed a deletion.
+        /// The revision of the newest dropped tombstone. A set with an older copy of the catalog may have missed a
+        /// deletion.
         revision: i64 = "revision";
     }
 }
 
-/// How the stock consumers of a group get the messages of a topic.
+/// How a group's RocketMQ consumers get the messages of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumeMode {
-    /// They receive, and share their queues with so many others. `None`: they pull.
+    /// `Some(n)`: in receive (POP) mode, sharing queues with `n` other consumers. `None`: by pulling.
     pub share: Option<i32>,
 }
 
@@ -271,7 +273,8 @@ impl ToJson for ConsumeMode {
 }
 
 setting! {
-    /// A consumer group. Its other fields are those of request 200 that differ from a group created on first use.
+    /// A consumer group. `other` holds the settings of its subscription group configuration that differ from the
+    /// defaults.
     pub struct GroupEntry: Group {
         /// Its consume modes, by topic.
         modes: BTreeMap<String, ConsumeMode> = "modes";

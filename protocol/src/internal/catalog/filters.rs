@@ -1,4 +1,5 @@
-//! The values of deployed filters. Modules are too large for a catalog, and times differ between sets, so it has neither.
+//! The entries for deployed message filters in the catalog (the cluster-wide settings on the name servers). They omit
+//! the filter's module (its code), which is too large, and timestamps, which differ between brokers.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ impl FilterEntry {
         format!("{filter}@{version}")
     }
 
-    /// The value of a version.
+    /// The entry for a filter version.
     pub fn of(version: &FilterVersion) -> Self {
         Self {
             hash: version.hash.clone(),
@@ -45,7 +46,7 @@ impl FilterEntry {
 }
 
 setting! {
-    /// The filter of a group for a topic.
+    /// Attaches a filter version to a consumer group and topic.
     pub struct AttachmentEntry: Attachment {
         /// The filter's name.
         filter: String = "filter";
@@ -66,7 +67,7 @@ impl AttachmentEntry {
         format!("{topic}@{group}")
     }
 
-    /// The value of an attachment.
+    /// The entry for an attachment.
     pub fn of(attachment: &FilterAttachment) -> Self {
         Self {
             filter: attachment.name.clone(),

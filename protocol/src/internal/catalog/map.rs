@@ -1,4 +1,5 @@
-//! The catalog as name servers see it: a map of opaque values, with compare-and-set. Codes 31100 to 31103.
+//! The name servers' protocol for the catalog, the settings that all broker sets of a cluster share. At this level a
+//! catalog is a versioned map of opaque values, with compare-and-set. Codes 31100 to 31103.
 //!
 //! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
 
@@ -11,20 +12,21 @@ use crate::code::response;
 use crate::header::header;
 use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
 
-/// The size of all catalogs together, as [`entry_bytes`] counts.
+/// Maximum size of all catalogs together, as counted by [`entry_bytes`].
 pub const MAX_CATALOG_BYTES: usize = 4 << 20;
 /// The last part of that size, which only deletions and [urgent](Proposal::is_urgent) changes may use.
 pub const RESERVED_BYTES: usize = 256 << 10;
-/// The size of the entries in one [`Proposal`] or [`Staging`].
+/// Maximum size of the entries in one [`Proposal`] or [`Staging`].
 pub const MAX_COMMAND_BYTES: usize = 64 << 10;
-/// The longest time for which the leader holds a request.
+/// Maximum duration of a long poll.
 pub const MAX_WAIT_MS: i64 = 30_000;
 /// The revision of a key that has no entry.
 pub const ABSENT: i64 = 0;
-/// An ext field in every name server's answers to 103 and 106: the clusters that have a catalog, separated by `,`. It is
-/// absent if there is none.
+/// An ext field in the answers to broker registrations and cluster info requests: the clusters that have a catalog,
+/// separated by `,`. Absent if there is none.
 pub const CATALOGS_FIELD: &str = "catalogs";
-/// An ext field in the answers to 106: the sets that are draining or retired, as `CLUSTER:SET` and separated by `,`.
+/// An ext field in the cluster info answer: the sets that are draining or retired, as `CLUSTER:SET` and separated by
+/// `,`.
 pub const INACTIVE_SETS_FIELD: &str = "inactiveSets";
 
 /// What an entry needs beside its key and value: a revision and punctuation.
@@ -78,7 +80,7 @@ impl ToJson for Opaque {
 }
 
 header! {
-    /// Codes 31100 to 31103.
+    /// The header of all catalog requests.
     #[non_exhaustive]
     pub struct CatalogHeader<'a> {
         /// The cluster whose catalog is meant.
@@ -144,11 +146,11 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Progress: Standard {
-        /// What it has applied, apart from `pending`.
+        /// The version that the set has applied, apart from `pending`.
         applied: Version = "applied";
-        /// Whether its release knows the field `order` of a topic. To 0.1.4, an entry with it is pending.
+        /// Whether the set's release knows a topic's field `order`. Release 0.1.4 reports such an entry as pending.
         knows_order: bool = "knowsOrder";
-        /// What it could not apply, each in a line for operators. The leader keeps only the first lines.
+        /// What the set could not apply, as lines for operators. The leader keeps only the first few.
         pending: Vec<String> = "pending";
         /// The name of the set.
         set: String = "set";
@@ -173,11 +175,11 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Read: Standard {
-        /// Leaves all other keys out of the answer.
+        /// If set, only these keys are returned.
         keys: Option<BTreeSet<String>> = "keys";
-        /// What the reader has already.
+        /// The version that the reader already has.
         known: Option<Version> = "known";
-        /// From a master.
+        /// The progress of the reader's broker set, if the reader is a master.
         progress: Option<Progress> = "progress";
         /// How long the leader holds the request while it has no catalog, or no later revision of `known`.
         wait_ms: i64 = "waitMillis";
@@ -211,7 +213,7 @@ body! {
         expect: BTreeMap<String, i64> = "expect";
         /// The catalog's id.
         id: String = "id";
-        /// The revision that the whole catalog must still have, for a change that depends on what it lacks.
+        /// The revision that the whole catalog must still have, for a change that depends on the absence of entries.
         if_revision: Option<i64> = "ifRevision";
         /// Whether it may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
         is_urgent: bool = "isUrgent";
@@ -254,7 +256,7 @@ impl Proposal {
 wire_enum! {
     /// A step in which a new catalog is made.
     pub enum Step {
-        /// Begins a draft, in the place of any other.
+        /// Starts a draft, replacing any other.
         Begin = "begin",
         /// Adds entries to the draft.
         Add = "add",
@@ -286,7 +288,7 @@ body! {
     pub struct StatusQuery: Standard {
         /// The leader holds the request until these sets have applied the revision that was current at its arrival.
         sets: Vec<String> = "sets";
-        /// But no longer than this.
+        /// Maximum time to wait for `sets`.
         wait_ms: i64 = "waitMillis";
     }
 }
@@ -321,11 +323,11 @@ body! {
     pub struct Status: Standard {
         /// The size of the catalogs of all clusters.
         bytes: i64 = "bytes";
-        /// The number of entries in this one.
+        /// The number of entries in this cluster's catalog.
         entries: i64 = "entries";
         /// The sets that have reported to this leader, by name.
         followers: BTreeMap<String, Follower> = "followers";
-        /// Those of [`StatusQuery::sets`] that the leader has waited for in vain.
+        /// The sets in [`StatusQuery::sets`] that had not caught up when the wait ended.
         lagging: Vec<String> = "lagging";
         /// `None`: the cluster has no catalog.
         version: Option<Version> = "version";
@@ -364,7 +366,7 @@ wire_enum! {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{remark}")]
 pub struct Refusal {
-    /// For programs.
+    /// The machine-readable cause.
     pub reason: Reason,
     /// For operators: cause and remedy. It quotes no value.
     pub remark: String,

@@ -1,4 +1,5 @@
-//! A cluster's catalog: the settings that all its broker sets share.
+//! Requests and entry types of the catalog: the settings (topics, groups, users, filters and more) that all brokers of
+//! a cluster share, and that the name servers store.
 
 pub mod accounts;
 pub mod broker_keys;

@@ -1,4 +1,5 @@
-//! What a broker tells about its part in a catalog, and how its set joins one. Codes 31110 to 31112.
+//! The requests with which a broker reports its membership in the catalog (the cluster-wide settings on the name
+//! servers), and with which its broker set (a master and its slaves) joins. Codes 31110 to 31112.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,27 @@ use crate::body::{body, wire_enum};
 use super::entries::SetEntry;
 use super::map::{Entry, Opaque, Version};
 
-/// In requests 17 and 18: the sets that get the queue counts and permission, separated by `;`. Default: the set that is asked.
-/// In request 351, with any value: the answer is the topic's entry.
+/// A header field. When creating or updating topics (17, 18): the sets that get the queue counts and permission,
+/// separated by `;`; by default the set that is asked. When reading a topic's configuration (351): if present, the
+/// answer is the topic's catalog entry.
 pub const SETS_FIELD: &str = "catalogSets";
-/// In request 215: the topic is deleted at all sets, with a mark.
-pub const MARK_FIELD: &str = "catalogMark";
+/// A header field of a topic deletion (215): the topic is deleted at all sets, with a tombstone.
+pub const TOMBSTONE_FIELD: &str = "catalogMark";
 
 wire_enum! {
-    /// How a broker stands to the catalog of its cluster.
+    /// Whether a broker follows the catalog of its cluster.
     #[derive(Default)]
-    pub enum Standing {
-        /// It knows of none, and keeps its own settings.
+    pub enum CatalogMembership {
+        /// The broker knows of no catalog, and keeps its local settings.
         #[default]
         NoCatalog = "noCatalog",
-        /// It has not seen the catalog since it started or became master.
+        /// The broker has not seen the catalog since it started or became master.
         CatchingUp = "catchingUp",
-        /// It follows the catalog.
+        /// The broker follows the catalog.
         Member = "member",
-        /// The name servers have lost its catalog or a part of it, so it needs `cluster init`.
+        /// The name servers have lost all or part of the catalog: run `mqadmin cluster init`.
         Lost = "lost",
-        /// Its settings do not come from this catalog, so it needs `cluster join`.
+        /// The broker's settings do not come from this catalog: run `mqadmin cluster join`.
         Outside = "outside",
     }
 }
@@ -34,30 +36,32 @@ wire_enum! {
 body! {
     /// Answer to GET_CATALOG_STANDING (31110) and JOIN_CATALOG (31112).
     #[non_exhaustive]
-    pub struct StandingReport: Standard, large {
-        /// The version of its stored copy.
+    pub struct MembershipReport: Standard, large {
+        /// The version of the broker's local copy of the catalog.
         applied: Option<Version> = "applied";
-        /// Whether it checks access.
+        /// Whether the broker uses access control.
         checks_access: bool = "checksAccess";
         /// Whether it has seen the catalog since it started or became master.
         is_caught_up: bool = "isCaughtUp";
         /// Whether it is the master of its set.
         is_master: bool = "isMaster";
-        /// Whether its release obeys the broker keys in a catalog. To 0.1.5, such an entry is pending.
+        /// Whether the broker's release applies configuration keys from the catalog. Release 0.1.5 reports them as
+        /// pending.
         knows_broker_keys: bool = "knowsBrokerKeys";
         /// Whether it could not run a deployed filter now.
         lacks_filter_server: bool = "lacksFilterServer";
         /// The longest `reserve.time` that it can honour. `None`: it has an archive.
         longest_hours: Option<i64> = "longestHours";
-        /// Why entries are not fully applied, by key. A pending mark has closed its topic. Only what the caller may see.
+        /// Why entries are not fully applied, by key, limited to what the caller may see. A topic with a pending
+        /// tombstone is closed.
         pending: BTreeMap<String, String> = "pending";
         /// Whether it serves producers and consumers.
         serves: bool = "serves";
         /// The sets in its stored copy.
         sets: BTreeMap<String, SetEntry> = "sets";
-        /// How it stands to the catalog.
-        standing: Standing = "standing";
-        /// Why it does not follow the catalog now, and what helps.
+        /// The broker's membership in the catalog.
+        standing: CatalogMembership = "standing";
+        /// Why the broker does not follow the catalog now, and how to fix that.
         trouble: Option<String> = "trouble";
     }
 }
@@ -66,24 +70,25 @@ body! {
     /// Answer to GET_SET_SETTINGS (31111), which has passwords.
     #[non_exhaustive]
     pub struct SetSettings: Standard, large {
-        /// Its stored copy, which has no users.
+        /// The set's local copy of the catalog, which has no users.
         copy: Vec<Entry> = "copy";
         /// The settings in force, as values by key. A topic has only this set's placement.
         own: BTreeMap<String, Opaque> = "own";
-        /// Its standing.
-        report: StandingReport = "report";
+        /// The set's membership report.
+        report: MembershipReport = "report";
         /// The version of the catalog that its users come from.
         users_version: Option<Version> = "usersVersion";
     }
 }
 
 body! {
-    /// Body of JOIN_CATALOG (31112). If the set's settings have changed other than by first use, it is refused as a conflict.
+    /// Body of JOIN_CATALOG (31112). Refused as a conflict if the set's settings have changed since the merge, other
+    /// than by auto-creation of topics and groups.
     #[non_exhaustive]
     pub struct Join: Standard, large {
         /// [`SetSettings::own`] as it was merged.
         own: BTreeMap<String, Opaque> = "own";
-        /// The version that has the result of the merge. The set skips the marks up to it.
+        /// The catalog version that includes the merge. The set skips the tombstones up to it.
         version: Version = "version";
     }
 }

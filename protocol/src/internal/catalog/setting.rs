@@ -1,4 +1,5 @@
-//! The keys of a catalog, and the form of its values. A value is JSON without its defaults, so equal settings have equal bytes.
+//! The format of keys and values in the catalog (the cluster-wide settings on the name servers). A value is JSON that
+//! omits default fields, so equal settings have equal bytes.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +14,9 @@ wire_enum! {
     pub enum Kind {
         /// A broker set.
         Set = "set",
-        /// The deletion of a topic.
+        /// A tombstone: the deletion of a topic at all broker sets.
         Mark = "mark",
-        /// The marks that are no longer kept. The name is empty.
+        /// The revision up to which tombstones were dropped. The name is empty.
         DroppedMarks = "droppedMarks",
         /// A topic.
         Topic = "topic",
@@ -23,7 +24,7 @@ wire_enum! {
         Group = "group",
         /// A user, with password and policies.
         User = "user",
-        /// What is known of deleted users. The name is empty.
+        /// The count of user deletions. The name is empty.
         UserDeletions = "userDeletions",
         /// The accounts with which the members of a set sign.
         Signers = "signers",
@@ -53,13 +54,13 @@ impl Kind {
 
 /// The value of one kind of entry.
 pub trait Setting: FromValue + ToJson {
-    /// That kind.
+    /// The kind of entry that has this type of value.
     const KIND: Kind;
 
     /// Reads a value.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The value is malformed.
     fn decode(value: &Opaque) -> Result<Self, BodyError> {
         json::decode(value.0.as_bytes())
     }
@@ -125,7 +126,8 @@ impl ToJson for RawFields {
     }
 }
 
-/// Declares a value, or without `: KIND` a part of one. Fields with their type's default are not written.
+/// Declares the struct for an entry's value, or without `: KIND` a struct nested in one. Fields with their type's
+/// default are not written.
 macro_rules! setting {
     (
         $(#[$attribute:meta])*
