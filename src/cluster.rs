@@ -1,4 +1,5 @@
-//! A cluster that runs in this process, on its own threads.
+//! [`Cluster`]: a whole cluster that runs in this process, on its own threads, for development and tests. Each of its
+//! servers (name server, broker, filter server, proxy) is called a *role*.
 
 mod broker_keys;
 mod catalog;
@@ -20,7 +21,7 @@ use crate::key_values::Settings;
 use crate::ports::Ports;
 use crate::security::{self, Security};
 use crate::{filter_servers, name_servers};
-use control::Order;
+use control::RoleCommand;
 
 pub(crate) use catalog::CatalogMode;
 pub use control::{Role, RoleError};
@@ -39,9 +40,9 @@ pub struct ClusterBuilder {
     catalog: CatalogMode,
     /// The user's broker keys.
     sources: Sources,
-    /// The broker keys that apply to every role. The start fills this in.
+    /// The broker keys that apply to every role. Filled in by `start`.
     shared_settings: Settings,
-    /// The start derives this from the keys of the brokers and from the data folder.
+    /// Derived by `start` from the brokers' keys and the data folder.
     name_server_setup: name_servers::Setup,
 }
 
@@ -162,21 +163,21 @@ impl ClusterBuilder {
         });
         self.shared_settings.extend(security.tls);
         self.name_server_setup.settings = self
-            .settings_with(&security.of_name_servers)
+            .settings_with(&security.name_server_settings)
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        let (told, tells) = oneshot::channel();
-        let (orders, ordered) = mpsc::unbounded_channel();
+        let (started_tx, started_rx) = oneshot::channel();
+        let (commands, commands_rx) = mpsc::unbounded_channel();
         let path = folder.path().to_owned();
         let thread = std::thread::Builder::new()
             .name("minimq".to_owned())
-            .spawn(move || run(&self, &path, told, ordered))
+            .spawn(move || run(&self, &path, started_tx, commands_rx))
             .map_err(ClusterError::Threads)?;
-        let addresses = tells.await.unwrap_or(Err(ClusterError::Ended));
+        let addresses = started_rx.await.unwrap_or(Err(ClusterError::Ended));
         let mut cluster = Cluster {
             addresses: Addresses::default(),
             folder,
-            orders: Some(orders),
+            commands: Some(commands),
             thread: Some(thread),
         };
         cluster.addresses = addresses?;
@@ -188,10 +189,13 @@ impl ClusterBuilder {
     }
 
     /// The settings that apply to every role, and then a role's own.
-    fn settings_with<'s>(&'s self, own: &'s Settings) -> impl Iterator<Item = (&'s str, &'s str)> {
+    fn settings_with<'s>(
+        &'s self,
+        role_settings: &'s Settings,
+    ) -> impl Iterator<Item = (&'s str, &'s str)> {
         self.shared_settings
             .iter()
-            .chain(own)
+            .chain(role_settings)
             .map(|(key, value)| (&**key, &**value))
     }
 
@@ -213,12 +217,12 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
-/// The cluster's thread: starts the roles, carries out orders until their channel is closed, and stops the roles.
+/// The cluster's thread: starts the roles, executes commands until their channel is closed, and stops the roles.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,
-    told: oneshot::Sender<Result<Addresses, ClusterError>>,
-    orders: mpsc::UnboundedReceiver<Order>,
+    started_tx: oneshot::Sender<Result<Addresses, ClusterError>>,
+    commands: mpsc::UnboundedReceiver<RoleCommand>,
 ) -> Result<(), String> {
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -227,19 +231,19 @@ fn run(
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            let _ = told.send(Err(ClusterError::Threads(error)));
+            let _ = started_tx.send(Err(ClusterError::Threads(error)));
             return Ok(());
         }
     };
     runtime.block_on(async {
         match builder.start_roles(folder).await {
             Err(error) => {
-                let _ = told.send(Err(error));
+                let _ = started_tx.send(Err(error));
                 Ok(())
             }
             Ok(mut roles) => {
-                if told.send(Ok(roles.addresses())).is_ok() {
-                    builder.keep(folder, &mut roles, orders).await;
+                if started_tx.send(Ok(roles.addresses())).is_ok() {
+                    builder.supervise(folder, &mut roles, commands).await;
                 }
                 roles.stop().await
             }
@@ -253,7 +257,7 @@ pub struct Cluster {
     addresses: Addresses,
     folder: DataFolder,
     /// The cluster stops when this is dropped.
-    orders: Option<mpsc::UnboundedSender<Order>>,
+    commands: Option<mpsc::UnboundedSender<RoleCommand>>,
     thread: Option<JoinHandle<Result<(), String>>>,
 }
 
@@ -268,7 +272,7 @@ impl Cluster {
             brokers: 1,
             replicas: 1,
             name_servers: 1,
-            filter_servers: filter_servers::USUAL.into(),
+            filter_servers: filter_servers::DEFAULT_COUNT.into(),
             has_proxy: cfg!(feature = "proxy"),
             catalog: CatalogMode::IfPresent,
             sources: Sources::default(),
@@ -329,7 +333,7 @@ impl Cluster {
 
     /// As [`Cluster::stop`], but fails if the stop was not clean.
     pub(crate) async fn stop_checked(mut self) -> Result<(), String> {
-        self.orders = None;
+        self.commands = None;
         let Some(thread) = self.thread.take() else {
             return Ok(());
         };
@@ -343,7 +347,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.orders = None;
+        self.commands = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

@@ -25,8 +25,8 @@ use crate::security::Security;
 use crate::{demo, filter_servers, probe, proxy};
 
 /// The brokers' ports follow the name server's, so `--port` must leave room for them.
-const HIGHEST_PORT: i64 = u16::MAX as i64 - 10 * MOST_BROKERS;
-const MOST_BROKERS: i64 = 20;
+const MAX_PORT: i64 = u16::MAX as i64 - 10 * MAX_BROKERS;
+const MAX_BROKERS: i64 = 20;
 
 /// Options of `minimq`.
 #[derive(Debug, Parser)]
@@ -55,7 +55,7 @@ struct Options {
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     host: IpAddr,
     /// Port of the name server. The brokers use those 10, 20, … above it. 0: free ports. Default: 9876, and 10911, 10921, … for brokers.
-    #[arg(long, value_name = "PORT", alias = "port-base", value_parser = clap::value_parser!(u16).range(..=HIGHEST_PORT))]
+    #[arg(long, value_name = "PORT", alias = "port-base", value_parser = clap::value_parser!(u16).range(..=MAX_PORT))]
     port: Option<u16>,
     /// Properties file with broker keys.
     #[arg(long, value_name = "FILE")]
@@ -67,13 +67,13 @@ struct Options {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Number of filter servers for each broker. They use free ports.
-    #[arg(long, value_name = "N", default_value_t = filter_servers::USUAL, value_parser = clap::value_parser!(u8).range(0..=20))]
+    #[arg(long, value_name = "N", default_value_t = filter_servers::DEFAULT_COUNT, value_parser = clap::value_parser!(u8).range(0..=20))]
     filter_servers: u8,
     /// Number of brokers.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MOST_BROKERS))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MAX_BROKERS))]
     brokers: u8,
     /// Number of copies of each message. With 2, each broker has a slave.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MOST_BROKERS))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MAX_BROKERS))]
     replicas: u8,
     /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
     /// A data folder with a catalog then needs as many at each later start.
@@ -149,7 +149,7 @@ enum Demo {
 /// Runs `minimq` with the arguments of the process, and returns its exit status.
 #[must_use]
 pub fn run() -> ExitCode {
-    if let Some(status) = run_as_called() {
+    if let Some(status) = run_by_program_name() {
         return status;
     }
     let options = match Options::try_parse() {
@@ -160,7 +160,7 @@ pub fn run() -> ExitCode {
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
-    let done = match options.action {
+    let outcome = match options.action {
         Some(Action::Admin { words }) => {
             let program = std::iter::once("mqadmin".to_owned());
             return minimq_mqadmin::run(program.chain(words));
@@ -171,11 +171,11 @@ pub fn run() -> ExitCode {
         }
         Some(Action::Node(command)) => node::run(&command).map(|()| true),
         Some(Action::Probe { ports }) => probe::all_ready(&ports),
-        Some(Action::Demo { what }) => show(what),
+        Some(Action::Demo { what }) => run_demo(what),
         None => start(&options).map(|()| true),
     };
-    match done {
-        Ok(right) => ExitCode::from(u8::from(!right)),
+    match outcome {
+        Ok(succeeded) => ExitCode::from(u8::from(!succeeded)),
         Err(message) => {
             eprintln!("minimq: {message}");
             ExitCode::from(1)
@@ -183,8 +183,9 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Release archives and the image hold only `minimq`, with a link for each other program: a third of the size of all six.
-fn run_as_called() -> Option<ExitCode> {
+/// Runs another program if this executable was invoked under that program's name. Release archives and the image hold
+/// only `minimq` and links to it, a third of the size of all six programs.
+fn run_by_program_name() -> Option<ExitCode> {
     let called = PathBuf::from(std::env::args_os().next()?);
     Some(match called.file_name()?.to_str()? {
         "mqadmin" => minimq_mqadmin::run(std::env::args()),
@@ -217,9 +218,9 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         None => Ports::Usual,
     };
     let all = i64::from(options.brokers) * i64::from(options.replicas);
-    if all > MOST_BROKERS {
+    if all > MAX_BROKERS {
         return Err(format!(
-            "--brokers {} with --replicas {} needs {all} brokers, but at most {MOST_BROKERS} are possible",
+            "--brokers {} with --replicas {} needs {all} brokers, but at most {MAX_BROKERS} are possible",
             options.brokers, options.replicas
         ));
     }
@@ -275,8 +276,8 @@ pub(crate) fn log_config(level: &str) -> Result<LogConfig, String> {
 }
 
 /// Runs a demonstration. Returns whether every step succeeded.
-fn show(what: Option<Demo>) -> Result<bool, String> {
-    // The tour reports its own errors, so warnings are not logged.
+fn run_demo(what: Option<Demo>) -> Result<bool, String> {
+    // The demo reports its own errors, so warnings are not logged.
     let _logging =
         logging::init(&log_config("error")?, "minimq").map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -290,15 +291,15 @@ fn show(what: Option<Demo>) -> Result<bool, String> {
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
         // If it is interrupted, the cluster stops and its folder is removed.
         tokio::select! {
-            right = demo::run(), if what.is_none() => right,
-            right = demo::failover::run(), if what == Some(Demo::Failover) => right,
+            succeeded = demo::run(), if what.is_none() => succeeded,
+            succeeded = demo::failover::run(), if what == Some(Demo::Failover) => succeeded,
             _ = shutdown.requested() => Err("interrupted".to_owned()),
         }
     })
 }
 
 fn start(options: &Options) -> Result<(), String> {
-    let begin = Instant::now();
+    let started = Instant::now();
     let builder = builder(options)?;
     let config = builder
         .first_broker_config()
@@ -347,7 +348,7 @@ fn start(options: &Options) -> Result<(), String> {
         if is_enforced {
             ready::announce("TLS is enforced: add --tls to the commands below");
         }
-        ready::announce(describe(&cluster, console.as_ref(), begin));
+        ready::announce(describe(&cluster, console.as_ref(), started));
         shutdown.requested().await;
         ready::announce("stopping");
         drop(console);
@@ -355,18 +356,18 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> String {
-    let (name_servers, tool) = (cluster.name_server(), tool_as_typed());
-    // Each of them knows all. The whole list would have to be quoted.
+fn describe(cluster: &Cluster, console: Option<&Console>, started: Instant) -> String {
+    let (name_servers, tool) = (cluster.name_server(), admin_command());
+    // One name server suffices for the examples, and the whole list would need shell quoting.
     let name_server = name_servers.split(';').next().unwrap_or_default();
     let brokers = cluster.brokers();
     let slaves = match cluster.slaves() {
         [] => String::new(),
-        some => format!("\n  slaves       {}", some.join(", ")),
+        addresses => format!("\n  slaves       {}", addresses.join(", ")),
     };
     let metrics = match cluster.metrics() {
         [] => String::new(),
-        some => format!("\n  metrics      {}", some.join(", ")),
+        addresses => format!("\n  metrics      {}", addresses.join(", ")),
     };
     let proxy = cluster
         .proxy()
@@ -385,11 +386,11 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
          {tool} topic produce Hello world -n {name_server}\n  {tool} topic consume Hello -n {name_server}\n\
          In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\
          {build}Stop it with Ctrl-C.",
-        begin.elapsed().as_millis(),
+        started.elapsed().as_millis(),
         brokers.join(", "),
         match cluster.filter_servers() {
             [] => "no filter server".to_owned(),
-            some => some.join(", "),
+            addresses => addresses.join(", "),
         },
         cluster.data().display(),
     )
@@ -397,14 +398,14 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
 
 /// The command that runs mqadmin from any folder. It uses this program, because `cargo run` builds no other one, and a `mqadmin` on the
 /// path may be RocketMQ's.
-fn tool_as_typed() -> String {
-    let Ok(own) = std::env::current_exe() else {
+fn admin_command() -> String {
+    let Ok(executable) = std::env::current_exe() else {
         return "minimq admin".to_owned();
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join("minimq"));
-    let same = |other: PathBuf| other.canonicalize().is_ok_and(|other| other == own);
-    let name = own.display().to_string();
+    let same = |other: PathBuf| other.canonicalize().is_ok_and(|other| other == executable);
+    let name = executable.display().to_string();
     if found
         .into_iter()
         .find(|other| other.is_file())

@@ -1,4 +1,5 @@
-//! The data folder of a cluster.
+//! Creates and checks the data folder of an embedded cluster or node. A marker file claims the folder, so that one with
+//! unrelated files is never used.
 
 use std::path::{Path, PathBuf};
 
@@ -6,13 +7,14 @@ use minimq_common::internal::create_private_folder;
 use minimq_common::temporary::TemporaryFolder;
 
 /// A cluster does not start with less free space than this, bytes.
-const LEAST_FREE: u64 = 512 * 1024 * 1024;
+const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;
 /// Name of the file that marks a folder as a cluster's.
-const MARK: &str = "minimq-data";
+const MARKER_FILE: &str = "minimq-data";
 /// A new file system has this folder.
 const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
-/// `mappedFileSizeCommitLog`. All members of a set need the same, so nodes keep that of the folder from which they may have grown.
+/// `mappedFileSizeCommitLog`. A master and its slaves need the same value, and a `minimq` folder can become a node's,
+/// so both programs use this one.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
 
 /// Which folder a cluster uses.
@@ -27,10 +29,10 @@ pub enum Data {
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
-    /// It has other files.
+    /// The folder holds unrelated files.
     #[error("{0} has other files than mini-MQ data: choose another folder with --data")]
     Foreign(PathBuf),
-    /// It cannot be created or read.
+    /// The folder cannot be created or read.
     #[error("cannot use the data folder {path}: {source}")]
     Io {
         /// The folder.
@@ -39,7 +41,7 @@ pub enum DataError {
         source: std::io::Error,
     },
     /// The disk is nearly full.
-    #[error("{path} has {free} MiB of free space, but a cluster needs {least} MiB: free some, or choose another folder (--data, key storePathRootDir)", free = .free / 1024 / 1024, least = LEAST_FREE / 1024 / 1024)]
+    #[error("{path} has {free} MiB of free space, but a cluster needs {least} MiB: free some, or choose another folder (--data, key storePathRootDir)", free = .free / 1024 / 1024, least = MIN_FREE_BYTES / 1024 / 1024)]
     NoSpace {
         /// The folder.
         path: PathBuf,
@@ -57,7 +59,7 @@ pub(crate) struct DataFolder {
 }
 
 impl DataFolder {
-    /// A new folder may have the restored store of this set.
+    /// Opens or creates the folder. An unclaimed folder may already contain a restored store for the broker name `set`.
     pub(crate) fn open(data: &Data, set: &str) -> Result<Self, DataError> {
         let (path, _temporary) = match data {
             Data::Folder(path) => (
@@ -72,11 +74,11 @@ impl DataFolder {
         };
         create_private_folder(&path).map_err(|source| io(&path, source))?;
         let folder = Self {
-            is_new: !path.join(MARK).exists(),
+            is_new: !path.join(MARKER_FILE).exists(),
             path,
             _temporary,
         };
-        // Before the claim, so that a refused folder stays new.
+        // Check before claiming, so that a refused folder still counts as new.
         folder.check_space()?;
         claim(&folder.path, set)?;
         Ok(folder)
@@ -87,8 +89,8 @@ impl DataFolder {
         self.is_new
     }
 
-    /// Returns the absolute path. The folder may have the restored store of this set. A node starts on a full disk too, so that
-    /// consumers can read.
+    /// Claims a folder for `minimq node`, and returns its absolute path. It may already contain a restored store for
+    /// the broker name `set`. Free space is not checked, so that consumers can still read from a full disk.
     pub(crate) fn claim_for_node(path: &Path, set: &str) -> Result<PathBuf, DataError> {
         let path = std::path::absolute(path).map_err(|source| io(path, source))?;
         create_private_folder(&path).map_err(|source| io(&path, source))?;
@@ -104,7 +106,7 @@ impl DataFolder {
         let path = &self.path;
         let disk = rustix::fs::statvfs(path).map_err(|error| io(path, error.into()))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if free < LEAST_FREE {
+        if free < MIN_FREE_BYTES {
             return Err(DataError::NoSpace {
                 path: path.clone(),
                 free,
@@ -116,8 +118,8 @@ impl DataFolder {
 
 /// Marks a folder as a cluster's, unless it has other entries than the store of this set.
 fn claim(path: &Path, set: &str) -> Result<(), DataError> {
-    let mark = path.join(MARK);
-    if mark.exists() {
+    let marker = path.join(MARKER_FILE);
+    if marker.exists() {
         return Ok(());
     }
     for entry in std::fs::read_dir(path).map_err(|source| io(path, source))? {
@@ -126,7 +128,7 @@ fn claim(path: &Path, set: &str) -> Result<(), DataError> {
             return Err(DataError::Foreign(path.to_owned()));
         }
     }
-    std::fs::write(&mark, "1\n").map_err(|source| io(&mark, source))
+    std::fs::write(&marker, "1\n").map_err(|source| io(&marker, source))
 }
 
 fn io(path: &Path, source: std::io::Error) -> DataError {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// How long a stopping cluster waits for requests in flight.
-pub(crate) const DRAIN: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `broker-a`, `broker-b`, …, then by number.
 pub(crate) fn broker_name(index: usize) -> String {

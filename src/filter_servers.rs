@@ -3,7 +3,7 @@
 pub(crate) use role::{Running, start};
 
 /// Default number of filter servers for each broker.
-pub(crate) const USUAL: u8 = cfg!(feature = "filters") as u8;
+pub(crate) const DEFAULT_COUNT: u8 = cfg!(feature = "filters") as u8;
 
 #[cfg(feature = "filters")]
 mod role {

@@ -1,4 +1,5 @@
-//! The name servers of a cluster: one, or several that elect the masters of broker sets.
+//! Starts the name servers of an embedded cluster or of a `minimq node`. Several name servers form a Raft group, which
+//! elects the brokers' masters.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +24,7 @@ const RAFT_FOLDER: &str = "controller";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
-    /// For a catalog, even a lone name server needs a Raft log.
+    /// Whether to store a catalog (the cluster-wide settings), for which even a single name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
     pub(crate) node: Option<InNode>,
@@ -32,7 +33,7 @@ pub(crate) struct Setup {
 /// The addresses at which name servers reach each other, and which of them is this one's.
 pub(crate) struct Group {
     pub(crate) peers: Vec<String>,
-    pub(crate) own: usize,
+    pub(crate) local_index: usize,
 }
 
 impl Setup {
@@ -41,7 +42,7 @@ impl Setup {
     }
 }
 
-pub(crate) fn own_folder(folder: &Path, index: usize) -> PathBuf {
+pub(crate) fn server_folder(folder: &Path, index: usize) -> PathBuf {
     match index {
         0 => folder.join("namesrv"),
         index => folder.join(format!("namesrv-{index}")),
@@ -51,7 +52,7 @@ pub(crate) fn own_folder(folder: &Path, index: usize) -> PathBuf {
 /// How many name servers have a Raft log below `folder`.
 pub(crate) fn raft_members(folder: &Path) -> usize {
     (0..)
-        .take_while(|index| own_folder(folder, *index).join(RAFT_FOLDER).exists())
+        .take_while(|index| server_folder(folder, *index).join(RAFT_FOLDER).exists())
         .count()
 }
 
@@ -80,7 +81,7 @@ pub(crate) fn start(
     };
     let started: Result<_, _> = (0..count).map(start).collect();
     started.map_err(|error| match error {
-        // The name server's own remedy names keys that a cluster does not take.
+        // Replace the error, whose advice names keys that an embedded cluster does not accept.
         ClusterError::NameServer(StartError::Consensus(LogError::InUse { .. })) => {
             let reason = "another broker has this store open: stop that cluster, or choose another folder with --data";
             ClusterError::Data(DataError::Io {
@@ -100,17 +101,17 @@ pub(crate) fn start_one(
     folder: &Path,
     setup: &Setup,
 ) -> Result<Running, ClusterError> {
-    let inside = |address: &SocketAddr| {
-        SocketAddr::new(ports::inside(address.ip()), address.port()).to_string()
+    let internal_address = |address: &SocketAddr| {
+        SocketAddr::new(ports::internal_ip(address.ip()), address.port()).to_string()
     };
     let group = Group {
-        peers: addresses.iter().map(inside).collect(),
-        own: index,
+        peers: addresses.iter().map(internal_address).collect(),
+        local_index: index,
     };
     start_member(
         &group,
         (addresses[index], metrics),
-        &own_folder(folder, index),
+        &server_folder(folder, index),
         setup,
     )
 }
@@ -143,7 +144,7 @@ pub(crate) fn start_member(
         for (key, value) in [
             ("enableControllerInNamesrv", "true"),
             ("controllerDLegerPeers", &*peers),
-            ("controllerDLegerSelfId", &format!("n{}", group.own)),
+            ("controllerDLegerSelfId", &format!("n{}", group.local_index)),
             ("controllerStorePath", &path(RAFT_FOLDER)),
         ] {
             sources.set_key(key, value);

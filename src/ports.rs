@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The address by which roles on this machine reach each other.
-pub(crate) fn inside(host: IpAddr) -> IpAddr {
+pub(crate) fn internal_ip(host: IpAddr) -> IpAddr {
     match host.is_unspecified() {
         true => Ipv4Addr::LOCALHOST.into(),
         false => host,
@@ -52,7 +52,7 @@ impl Ports {
         }
     }
 
-    /// A node's filter server. Those of a whole cluster take free ports.
+    /// The port of the filter server in `minimq node`. An embedded cluster's filter servers take free ports.
     pub(crate) fn filter_server(self) -> u16 {
         self.broker(0).saturating_add(9)
     }

@@ -1,4 +1,5 @@
-//! `minimq probe`: the health check of a container, which has no other HTTP client.
+//! `minimq probe`: queries `/readyz` of the local servers. It serves as the health check in the container image, which
+//! has no other HTTP client.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
@@ -8,13 +9,14 @@ use minimq_remoting::ClientTls;
 use rustls::pki_types::ServerName;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-const LONGEST_ANSWER: u64 = 64 * 1024;
+const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 
-/// Prints the answer of each server. Ports where none listens are left out, so one command fits every role.
+/// Prints each server's answer, and returns whether all are ready. Ports where nothing listens are skipped, so one
+/// command fits every kind of server.
 pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
     let mut ready = None;
     for &port in ports {
-        let answer = match ask(port) {
+        let answer = match query_readiness(port) {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => continue,
             Err(error) => return Err(format!("port {port}: {error}")),
@@ -30,8 +32,9 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
     })
 }
 
-/// A server that enforces TLS closes a plain connection. Its certificate is not checked, since the request stays on this machine.
-fn ask(port: u16) -> io::Result<String> {
+/// Tries plain HTTP, then TLS for a server that enforces it. The certificate is not verified, since the request stays
+/// on this machine.
+fn query_readiness(port: u16) -> io::Result<String> {
     let plain = connect(port)?;
     if let Ok(answer) = exchange(plain)
         && answer.starts_with("HTTP/")
@@ -53,6 +56,6 @@ fn connect(port: u16) -> io::Result<TcpStream> {
 fn exchange(mut stream: impl Read + Write) -> io::Result<String> {
     stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
-    stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
+    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }

@@ -1,4 +1,4 @@
-//! A proxy that runs beside a broker, with that broker's keys. It needs the feature `proxy`.
+//! Starts a gRPC proxy in a broker's process, configured from that broker's keys. Needs the feature `proxy`.
 
 #[cfg(feature = "proxy")]
 pub(crate) use role::host;
@@ -46,25 +46,29 @@ mod role {
         format!("the proxy does not start: {error}")
     }
 
-    /// The file of `-pc` overrides the broker's file, but not its options and variables. It changes nothing at the broker.
+    /// Loads the proxy's configuration. Its JSON file (option `-pc`) overrides the broker's file, but not command-line
+    /// options and environment variables. The broker itself is unaffected.
     fn load_with_file(
         broker: &Config<BrokerConfig>,
         json_file: Option<&Path>,
     ) -> Result<Config<ProxyConfig>, String> {
-        let mut of_file = JsonFile::read(json_file)?.values;
+        let mut file_values = JsonFile::read(json_file)?.values;
         let keys = broker.to_arc();
-        // The broker checks the proxy's clients. So a field such as authenticationEnabled is honoured if the broker has it too.
-        keys.show(&mut |key, own| {
+        // The broker authenticates the proxy's clients. So a field such as authenticationEnabled is already in effect
+        // if the broker has the same value, and is dropped here.
+        keys.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
-                of_file.retain(|(name, value, _)| name != key.name || own.as_ref() != Some(value));
+                file_values.retain(|(name, value, _)| {
+                    name != key.name || broker_value.as_ref() != Some(value)
+                });
             }
         });
-        let has_certificate = of_file
+        let has_certificate = file_values
             .iter()
             .any(|(name, ..)| name == "tls.server.certPath");
         let (overriding, inherited) = shared_keys(&keys)
             .into_iter()
-            // The broker's test mode would put the file's certificate aside.
+            // The broker's TLS test mode would override the file's certificate.
             .filter(|(name, _)| !(has_certificate && *name == "tls.test.mode.enable"))
             .map(|(name, value)| (name.to_owned(), value, broker.origin(name)))
             .partition(|(_, _, origin)| {
@@ -72,7 +76,7 @@ mod role {
             });
         let sources = Sources::default()
             .with_values(inherited)
-            .with_values(of_file)
+            .with_values(file_values)
             .with_values(overriding);
         let config = ProxyConfig::load(&sources).map_err(not_started)?;
         for warning in config.warnings() {

@@ -1,4 +1,5 @@
-//! The security settings of the other roles. The user gives only those of the brokers, and means them for the whole cluster.
+//! Derives the TLS and access control settings of name servers and filter servers from the broker configuration, which
+//! is the only one that the user of an embedded cluster or node gives.
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
@@ -11,7 +12,7 @@ use minimq_protocol::acl_signature::SigningKey;
 
 use crate::key_values::{Settings, setting};
 
-/// What follows from the brokers' keys.
+/// The security settings derived from the broker configuration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security {
     /// The `tls.` keys that the user gives a value. All roles have to agree on them.
@@ -19,8 +20,8 @@ pub(crate) struct Security {
     pub(crate) has_access_control: bool,
     /// The account with which the brokers sign.
     pub(crate) account: Option<Credentials>,
-    /// Empty if the name servers stay open.
-    pub(crate) of_name_servers: Settings,
+    /// The name servers' access control settings. Empty if they run without access control.
+    pub(crate) name_server_settings: Settings,
 }
 
 impl Security {
@@ -32,21 +33,23 @@ impl Security {
             account: own_account(&keys).map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
-        // With any other account, the brokers could not register at closed name servers.
+        // Protect the name servers only if the brokers sign as an admin. With any other account they could not
+        // register.
         if keys.broker.acl_enable && signs_as_admin(&keys) {
-            security.of_name_servers = accounts(&keys);
+            security.name_server_settings = account_settings(&keys);
         }
         security
     }
 
-    /// A catalog holds passwords, so its name servers must check access if the brokers do. Returns the users that they check.
-    pub(crate) fn close_name_servers(
+    /// Enables access control at the name servers if the brokers have it, because the catalog of cluster settings holds
+    /// passwords. Returns the user settings for the name servers.
+    pub(crate) fn protect_name_servers(
         &mut self,
         first_broker: &BrokerConfig,
     ) -> Result<Option<UserSettings>, &'static str> {
         let has_users = first_broker.users.authentication_enabled;
         if has_users && self.account.is_some() {
-            self.of_name_servers = accounts(first_broker);
+            self.name_server_settings = account_settings(first_broker);
         }
         if self.warning().is_some() {
             return Err(
@@ -57,9 +60,9 @@ impl Security {
         Ok(users_of(first_broker))
     }
 
-    /// What access control leaves open, and how to close it.
+    /// A warning if the brokers have access control but the name servers do not.
     pub(crate) fn warning(&self) -> Option<&'static str> {
-        (self.has_access_control && self.of_name_servers.is_empty()).then_some(
+        (self.has_access_control && self.name_server_settings.is_empty()).then_some(
             "access control does not cover the name servers, so anyone who reaches them can change routes. To close them, set \
              aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
         )
@@ -90,13 +93,14 @@ pub(crate) fn users_of(broker: &BrokerConfig) -> Option<UserSettings> {
     })
 }
 
-/// A filter server reads with its broker's account, so it must check consumers by the same rules.
-pub(crate) fn of_filter_server(broker: &BrokerConfig) -> Settings {
-    let mut settings = accounts(broker);
+/// A filter server's access control settings. It reads with its broker's account, so it must check consumers by the
+/// same rules.
+pub(crate) fn filter_server_settings(broker: &BrokerConfig) -> Settings {
+    let mut settings = account_settings(broker);
     if broker.users.authentication_enabled {
         settings.extend([
             setting("authenticationEnabled", true),
-            // A filter server does not start with the first key alone.
+            // A filter server refuses to start with authentication but no authorization.
             setting("authorizationEnabled", true),
             setting("authConfigPath", users_folder(broker).display()),
         ]);
@@ -104,7 +108,7 @@ pub(crate) fn of_filter_server(broker: &BrokerConfig) -> Settings {
     settings
 }
 
-pub(crate) fn accounts(broker: &BrokerConfig) -> Settings {
+pub(crate) fn account_settings(broker: &BrokerConfig) -> Settings {
     let mut settings = Settings::new();
     if broker.broker.acl_enable {
         settings.extend([
@@ -132,7 +136,7 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
         grants: Vec::new(),
     };
     let proof = SigningKey::new(&secret).prove(b"");
-    // A wrong file stops the start of the first broker, which names the error.
+    // An invalid file is not reported here: the first broker's start fails with that error.
     AccessControl::read(file, Clock::system())
         .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
 }

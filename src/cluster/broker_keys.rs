@@ -1,4 +1,5 @@
-//! What a cluster adds to the user's keys of each broker.
+//! Builds the configuration of each broker in an embedded cluster: the cluster's defaults, then the user's keys, then
+//! the keys that the cluster fixes.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -38,7 +39,7 @@ impl<'a> BrokerPlan<'a> {
 }
 
 impl ClusterBuilder {
-    /// The keys from which those of the log and of the other roles follow.
+    /// The first broker's configuration, from which the settings of logging and of the other servers are derived.
     pub(crate) fn first_broker_config(&self) -> Result<Config<BrokerConfig>, ClusterError> {
         match &self.data {
             Data::Folder(folder) => {
@@ -64,7 +65,7 @@ impl ClusterBuilder {
                 id if self.elects_masters() => vec![setting("brokerId", id)],
                 id => vec![setting("brokerRole", "SLAVE"), setting("brokerId", id)],
             },
-            objection: &|key, value| self.objection(key, value),
+            objection: &|key, value| self.why_ignored(key, value),
         };
         Ok(sources.load(access)?)
     }
@@ -113,8 +114,9 @@ impl ClusterBuilder {
         ]
     }
 
-    /// A file or a variable is often meant for a separate broker. It must not lead this cluster to that broker's store or name servers.
-    fn objection(&self, key: &str, value: &str) -> Option<&'static str> {
+    /// Why a key given by the user has no effect, if so. A file or environment variable is often meant for a standalone
+    /// broker, and must not point this cluster at that broker's store or name servers.
+    fn why_ignored(&self, key: &str, value: &str) -> Option<&'static str> {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
         };

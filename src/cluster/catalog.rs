@@ -1,4 +1,5 @@
-//! Gives a cluster a catalog, and remembers that in its data folder.
+//! Creates the catalog of an embedded cluster (the settings that all brokers share, stored by the name servers), and
+//! records that in the data folder.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::name_servers;
 use crate::security::Security;
 
 /// With this file in the data folder, the name servers always start so that they can keep a catalog.
-const MARK: &str = "has-catalog";
+const MARKER_FILE: &str = "has-catalog";
 /// Longer than the default of `catalogWaitMillis`, which may also be endless.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -61,7 +62,7 @@ impl ClusterBuilder {
         security: &mut Security,
     ) -> Result<(), ClusterError> {
         let folder = data.path();
-        let path = folder.join(MARK);
+        let path = folder.join(MARKER_FILE);
         let has_catalog = path.exists();
         if has_catalog && self.catalog == CatalogMode::Forbidden {
             return Err(failure(format!(
@@ -90,7 +91,7 @@ impl ClusterBuilder {
             );
         }
         let first_broker = self.broker_config(&BrokerPlan::first(folder), StoreAccess::Read)?;
-        self.name_server_setup.users = match security.close_name_servers(&first_broker.get()) {
+        self.name_server_setup.users = match security.protect_name_servers(&first_broker.get()) {
             Ok(users) => users,
             Err(reason) if is_required => return Err(failure(reason)),
             Err(reason) => {
@@ -112,17 +113,18 @@ impl ClusterBuilder {
         name_servers: &str,
         masters: &[&Running],
     ) -> Result<(), ClusterError> {
-        let is_wanted =
+        let is_requested =
             self.name_server_setup.keeps_catalog && self.catalog != CatalogMode::IfPresent;
-        let standings = Vec::from_iter(masters.iter().map(|master| membership(master).standing));
-        if !is_wanted || standings == vec![CatalogMembership::Member; self.brokers] {
+        let memberships = Vec::from_iter(masters.iter().map(|master| membership(master).standing));
+        if !is_requested || memberships == vec![CatalogMembership::Member; self.brokers] {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // The only set was restored. No other set depends on the catalog, so the settings of the backup win.
+        // If the only broker set was restored from a backup, no other set depends on the catalog, so the backup's
+        // settings win.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
-            && standings == [CatalogMembership::Outside];
+            && memberships == [CatalogMembership::Outside];
         let outcome = if is_restored {
             let set = masters[0].broker.config.get().broker.broker_name.clone();
             minimq_mqadmin::internal::join_catalog(name_servers, tls, account, &set).await

@@ -1,4 +1,4 @@
-//! Stops and starts single roles of a running cluster.
+//! Stops and starts individual servers (*roles*) of a running embedded cluster.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,15 +13,15 @@ use super::catalog::wait_for_catch_up;
 use super::roles::Roles;
 use super::slot::Slot;
 use super::{Cluster, ClusterBuilder};
-use crate::defaults::DRAIN;
+use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
 use crate::name_servers;
 
-/// How long the start of a role waits until the others know it. They may be stopped, or elect a master first.
-const KNOWN: Duration = Duration::from_secs(3);
+/// How long the start of a role waits for registrations. The other roles may be stopped, or be electing a master.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
-const RELEASE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(20);
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One server of a [`Cluster`], by its index in the cluster's list of such addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -74,7 +74,7 @@ enum Action {
 
 /// What a [`Cluster`] asks of its thread.
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct RoleCommand {
     action: Action,
     role: Role,
     done: oneshot::Sender<Result<(), RoleError>>,
@@ -98,7 +98,7 @@ impl Cluster {
     /// # Errors
     /// If the cluster has no such role, or a broker cannot write its files.
     pub async fn stop_role(&self, role: Role) -> Result<(), RoleError> {
-        self.order(Action::Stop, role).await
+        self.send_command(Action::Stop, role).await
     }
 
     /// Starts a stopped role again, and returns when it accepts requests. A role that runs already goes on.
@@ -112,7 +112,7 @@ impl Cluster {
     /// # Errors
     /// If the cluster has no such role, or the role does not start.
     pub async fn start_role(&self, role: Role) -> Result<(), RoleError> {
-        self.order(Action::Start, role).await
+        self.send_command(Action::Start, role).await
     }
 
     /// [Stops](Self::stop_role) one role and [starts](Self::start_role) it again.
@@ -120,14 +120,14 @@ impl Cluster {
     /// # Errors
     /// Those of both steps.
     pub async fn restart_role(&self, role: Role) -> Result<(), RoleError> {
-        self.order(Action::Restart, role).await
+        self.send_command(Action::Restart, role).await
     }
 
-    async fn order(&self, action: Action, role: Role) -> Result<(), RoleError> {
+    async fn send_command(&self, action: Action, role: Role) -> Result<(), RoleError> {
         let (done, is_done) = oneshot::channel();
-        if let Some(orders) = &self.orders {
+        if let Some(commands) = &self.commands {
             // If the thread has ended, `done` is dropped here.
-            let _ = orders.send(Order { action, role, done });
+            let _ = commands.send(RoleCommand { action, role, done });
         }
         is_done.await.unwrap_or(Err(RoleError::Ended))
     }
@@ -135,7 +135,7 @@ impl Cluster {
 
 /// A role by its index in a list of [`Roles`].
 #[derive(Clone, Copy)]
-enum Member {
+enum RoleIndex {
     NameServer(usize),
     Broker(usize),
     FilterServer(usize),
@@ -143,42 +143,53 @@ enum Member {
 }
 
 impl Roles {
-    fn find(&self, role: Role) -> Result<Member, RoleError> {
-        let broker =
-            |list: &[usize], at: usize| (list.get(at).copied().map(Member::Broker), list.len());
+    fn find(&self, role: Role) -> Result<RoleIndex, RoleError> {
+        let broker = |list: &[usize], index: usize| {
+            (list.get(index).copied().map(RoleIndex::Broker), list.len())
+        };
         let (found, count) = match role {
-            Role::Broker(at) => broker(&self.masters, at),
-            Role::Slave(at) => broker(&self.slaves, at),
-            Role::Proxy => (self.proxy.as_ref().map(|_| Member::Proxy), 0),
-            Role::NameServer(at) => {
+            Role::Broker(index) => broker(&self.masters, index),
+            Role::Slave(index) => broker(&self.slaves, index),
+            Role::Proxy => (self.proxy.as_ref().map(|_| RoleIndex::Proxy), 0),
+            Role::NameServer(index) => {
                 let count = self.name_servers.len();
-                ((at < count).then_some(Member::NameServer(at)), count)
+                (
+                    (index < count).then_some(RoleIndex::NameServer(index)),
+                    count,
+                )
             }
-            Role::FilterServer(at) => {
+            Role::FilterServer(index) => {
                 let count = self.filter_servers.len();
-                ((at < count).then_some(Member::FilterServer(at)), count)
+                (
+                    (index < count).then_some(RoleIndex::FilterServer(index)),
+                    count,
+                )
             }
         };
         found.ok_or(RoleError::Unknown { role, count })
     }
 
-    async fn stop_one(&mut self, member: Member) -> Result<(), RoleError> {
+    async fn stop_one(&mut self, member: RoleIndex) -> Result<(), RoleError> {
         match member {
-            Member::NameServer(at) => {
-                let slot = &mut self.name_servers[at];
-                slot.stop(async |one| one.stop(DRAIN).await).await;
+            RoleIndex::NameServer(index) => {
+                let slot = &mut self.name_servers[index];
+                slot.stop(async |server| server.stop(DRAIN_TIMEOUT).await)
+                    .await;
             }
-            Member::FilterServer(at) => {
-                let slot = &mut self.filter_servers[at];
-                slot.stop(async |one| one.stop(DRAIN).await).await;
+            RoleIndex::FilterServer(index) => {
+                let slot = &mut self.filter_servers[index];
+                slot.stop(async |server| server.stop(DRAIN_TIMEOUT).await)
+                    .await;
             }
-            Member::Proxy => {
+            RoleIndex::Proxy => {
                 if let Some(slot) = &mut self.proxy {
-                    slot.stop(async |one| one.stop().await).await;
+                    slot.stop(async |server| server.stop().await).await;
                 }
             }
-            Member::Broker(at) => {
-                let stopped = self.brokers[at].stop(async |one| one.stop().await).await;
+            RoleIndex::Broker(index) => {
+                let stopped = self.brokers[index]
+                    .stop(async |server| server.stop().await)
+                    .await;
                 let stopped = stopped.unwrap_or(Ok(()));
                 stopped.map_err(|error| RoleError::Close(error.into()))?;
             }
@@ -188,36 +199,36 @@ impl Roles {
 }
 
 impl ClusterBuilder {
-    /// Carries out orders until the cluster is stopped or dropped. Also restarts the brokers that need it: a master that hands
-    /// over, or a slave whose log differs from its master's.
-    pub(super) async fn keep(
+    /// Executes commands until the cluster is stopped or dropped. Also restarts the brokers that request it: a master
+    /// that hands over, or a slave whose log differs from its master's.
+    pub(super) async fn supervise(
         &self,
         folder: &Path,
         roles: &mut Roles,
-        mut orders: mpsc::UnboundedReceiver<Order>,
+        mut commands: mpsc::UnboundedReceiver<RoleCommand>,
     ) {
         loop {
-            let mut wishes = JoinSet::new();
-            for (at, slot) in roles.brokers.iter().enumerate() {
+            let mut restart_requests = JoinSet::new();
+            for (index, slot) in roles.brokers.iter().enumerate() {
                 if let Some(running) = slot.running() {
-                    let wish = running.broker.start_again.clone();
-                    wishes.spawn(async move {
-                        wish.cancelled().await;
-                        Member::Broker(at)
+                    let restart_requested = running.broker.start_again.clone();
+                    restart_requests.spawn(async move {
+                        restart_requested.cancelled().await;
+                        RoleIndex::Broker(index)
                     });
                 }
             }
             tokio::select! {
-                order = orders.recv() => {
-                    let Some(Order { action, role, done }) = order else { return };
+                command = commands.recv() => {
+                    let Some(RoleCommand { action, role, done }) = command else { return };
                     let result = match roles.find(role) {
-                        Ok(member) => self.carry_out(action, member, folder, roles).await,
+                        Ok(member) => self.execute(action, member, folder, roles).await,
                         Err(error) => Err(error),
                     };
                     let _ = done.send(result);
                 }
-                Some(Ok(broker)) = wishes.join_next() => {
-                    if let Err(error) = self.carry_out(Action::Restart, broker, folder, roles).await {
+                Some(Ok(broker)) = restart_requests.join_next() => {
+                    if let Err(error) = self.execute(Action::Restart, broker, folder, roles).await {
                         tracing::error!("{error}. The cluster goes on without it; start it again");
                     }
                 }
@@ -225,10 +236,10 @@ impl ClusterBuilder {
         }
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         action: Action,
-        member: Member,
+        member: RoleIndex,
         folder: &Path,
         roles: &mut Roles,
     ) -> Result<(), RoleError> {
@@ -237,34 +248,41 @@ impl ClusterBuilder {
         }
         if matches!(action, Action::Start | Action::Restart) {
             match member {
-                Member::NameServer(at) => self.name_server_again(at, folder, roles).await?,
-                Member::Broker(at) => self.broker_again(at, folder, roles).await?,
-                Member::FilterServer(at) => self.filter_server_again(at, roles).await?,
-                Member::Proxy => self.proxy_again(folder, roles).map_err(RoleError::Proxy)?,
+                RoleIndex::NameServer(index) => {
+                    self.resume_name_server(index, folder, roles).await?
+                }
+                RoleIndex::Broker(index) => self.resume_broker(index, folder, roles).await?,
+                RoleIndex::FilterServer(index) => self.resume_filter_server(index, roles).await?,
+                RoleIndex::Proxy => self.resume_proxy(folder, roles).map_err(RoleError::Proxy)?,
             }
         }
         Ok(())
     }
 
-    async fn name_server_again(
+    async fn resume_name_server(
         &self,
-        at: usize,
+        index: usize,
         folder: &Path,
         roles: &mut Roles,
     ) -> Result<(), ClusterError> {
-        let Some((_, metrics)) = roles.name_servers[at].vacant_ports() else {
+        let Some((_, metrics)) = roles.name_servers[index].ports_if_stopped() else {
             return Ok(());
         };
         let addresses: Vec<_> = roles.name_servers.iter().map(Slot::address).collect();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let running = loop {
-            match name_servers::start_one(at, &addresses, metrics, folder, &self.name_server_setup)
-            {
-                // The last tasks of the stopped name server may still have its log.
+            match name_servers::start_one(
+                index,
+                &addresses,
+                metrics,
+                folder,
+                &self.name_server_setup,
+            ) {
+                // Remaining tasks of the stopped name server may still hold the lock on its Raft log.
                 Err(ClusterError::NameServer(Consensus(LogError::InUse { .. })))
-                    if begun.elapsed() < RELEASE =>
+                    if started_at.elapsed() < LOCK_RELEASE_TIMEOUT =>
                 {
-                    tokio::time::sleep(PAUSE).await
+                    tokio::time::sleep(POLL_INTERVAL).await
                 }
                 started => break started?,
             }
@@ -273,74 +291,82 @@ impl ClusterBuilder {
             loop {
                 let brokers = roles.running_brokers();
                 let missing: Vec<_> = brokers
-                    .filter(|one| !running.knows(one.advertised()))
+                    .filter(|server| !running.knows(server.advertised()))
                     .collect();
                 if missing.is_empty() {
                     break;
                 }
                 // By itself, a broker would try again only after a pause of up to `registerNameServerPeriod`.
-                for one in missing {
-                    one.broker.registration.changed();
+                for server in missing {
+                    server.broker.registration.changed();
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(KNOWN, registered).await.is_err() {
-            tracing::warn!(
-                "name server {at} lacks brokers after {KNOWN:?}; `mqadmin cluster list` shows which it has"
-            );
-        }
-        roles.name_servers[at].fill(running);
-        Ok(())
-    }
-
-    async fn broker_again(
-        &self,
-        at: usize,
-        folder: &Path,
-        roles: &mut Roles,
-    ) -> Result<(), ClusterError> {
-        let Some(ports) = roles.brokers[at].vacant_ports() else {
-            return Ok(());
-        };
-        let running = self.start_broker(folder, at, roles, ports).await?;
-        let address = roles.brokers[at].address();
-        // A broker that may take any free port takes another one if its own is in use. Users and filter servers know the old one.
-        if running.local_addr() != address {
-            let _ = running.stop().await;
-            let in_use = std::io::ErrorKind::AddrInUse.into();
-            let error = StartError::Listen(minimq_remoting::cannot_listen(&address, &in_use));
-            return Err(self.does_not_start(at, error));
-        }
-        wait_for_catch_up([&running]).await;
-        roles.brokers[at].fill(running);
-        Ok(())
-    }
-
-    fn proxy_again(&self, folder: &Path, roles: &mut Roles) -> Result<(), String> {
-        if let Some((port, _)) = roles.proxy.as_ref().and_then(Slot::vacant_ports) {
-            let running = self.start_proxy(folder, roles, Some(port))?;
-            if let Some(slot) = &mut roles.proxy {
-                slot.fill(running);
-            }
-        }
-        Ok(())
-    }
-
-    async fn filter_server_again(&self, at: usize, roles: &mut Roles) -> Result<(), ClusterError> {
-        let Some(ports) = roles.filter_servers[at].vacant_ports() else {
-            return Ok(());
-        };
-        let running = self.start_filter_server(at / self.filter_servers, roles, ports)?;
-        if tokio::time::timeout(KNOWN, running.registered())
+        if tokio::time::timeout(REGISTRATION_TIMEOUT, registered)
             .await
             .is_err()
         {
             tracing::warn!(
-                "filter server {at} has not registered after {KNOWN:?}; it keeps trying to reach its broker"
+                "name server {index} lacks brokers after {REGISTRATION_TIMEOUT:?}; `mqadmin cluster list` shows which it has"
             );
         }
-        roles.filter_servers[at].fill(running);
+        roles.name_servers[index].set_running(running);
+        Ok(())
+    }
+
+    async fn resume_broker(
+        &self,
+        index: usize,
+        folder: &Path,
+        roles: &mut Roles,
+    ) -> Result<(), ClusterError> {
+        let Some(ports) = roles.brokers[index].ports_if_stopped() else {
+            return Ok(());
+        };
+        let running = self.start_broker(folder, index, roles, ports).await?;
+        let address = roles.brokers[index].address();
+        // A broker configured for any free port moves if its old port is taken. Fail then, because clients and filter
+        // servers know only the old port.
+        if running.local_addr() != address {
+            let _ = running.stop().await;
+            let in_use = std::io::ErrorKind::AddrInUse.into();
+            let error = StartError::Listen(minimq_remoting::cannot_listen(&address, &in_use));
+            return Err(self.broker_start_error(index, error));
+        }
+        wait_for_catch_up([&running]).await;
+        roles.brokers[index].set_running(running);
+        Ok(())
+    }
+
+    fn resume_proxy(&self, folder: &Path, roles: &mut Roles) -> Result<(), String> {
+        if let Some((port, _)) = roles.proxy.as_ref().and_then(Slot::ports_if_stopped) {
+            let running = self.start_proxy(folder, roles, Some(port))?;
+            if let Some(slot) = &mut roles.proxy {
+                slot.set_running(running);
+            }
+        }
+        Ok(())
+    }
+
+    async fn resume_filter_server(
+        &self,
+        index: usize,
+        roles: &mut Roles,
+    ) -> Result<(), ClusterError> {
+        let Some(ports) = roles.filter_servers[index].ports_if_stopped() else {
+            return Ok(());
+        };
+        let running = self.start_filter_server(index / self.filter_servers, roles, ports)?;
+        if tokio::time::timeout(REGISTRATION_TIMEOUT, running.registered())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "filter server {index} has not registered after {REGISTRATION_TIMEOUT:?}; it keeps trying to reach its broker"
+            );
+        }
+        roles.filter_servers[index].set_running(running);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Starts and stops the roles of a cluster.
+//! Starts and stops all servers (*roles*) of an embedded cluster: name servers, brokers, filter servers and the proxy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -15,41 +15,41 @@ use super::broker_keys::BrokerPlan;
 use super::catalog::wait_for_catch_up;
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder};
-use crate::defaults::{DRAIN, broker_name};
+use crate::defaults::{DRAIN_TIMEOUT, broker_name};
 use crate::error::ClusterError;
 use crate::key_values::Settings;
-use crate::ports::inside;
+use crate::ports::internal_ip;
 use crate::{filter_servers, name_servers, proxy, security};
 
 /// How long a starting cluster waits for slaves to connect to their masters.
-const SLAVES_CONNECT: Duration = Duration::from_secs(10);
-/// The same if the masters have to be elected first.
-const ELECTION: Duration = Duration::from_secs(30);
+const SLAVE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a starting cluster waits for slaves if the masters have to be elected first.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The running roles.
 pub(super) struct Roles {
     /// The address that clients use.
     host: IpAddr,
     /// The address by which the roles reach each other.
-    inside: IpAddr,
+    internal_ip: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
-    /// How the console and `--apply` reach them, which get the addresses for clients.
+    /// Lets the console and `--apply`, which are given the advertised addresses, reach the name servers locally.
     name_server_ports: Vec<Arc<LocalServer>>,
     /// Whether the name servers elect the masters.
     elects: bool,
     /// Masters and slaves.
     pub(super) brokers: Vec<Slot<Running>>,
-    /// How the proxy reaches them.
+    /// How the proxy reaches the brokers in this process.
     local_brokers: LocalBrokers,
-    /// The host by which clients reach each of them.
+    /// The host by which clients reach each broker.
     broker_hosts: Vec<String>,
-    /// The access control for the filter servers of each of them.
+    /// The access control settings for each broker's filter servers.
     filter_settings: Vec<Settings>,
     /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
     pub(super) masters: Vec<usize>,
     /// The same for the slaves: the first of every broker, then the second ones.
     pub(super) slaves: Vec<usize>,
-    /// Those of the first broker, then those of the second one, ….
+    /// The filter servers, grouped in the order of `brokers`.
     pub(super) filter_servers: Vec<Slot<filter_servers::Running>>,
     pub(super) proxy: Option<Slot<proxy::Running>>,
 }
@@ -83,17 +83,19 @@ impl Roles {
     }
 
     /// Records which brokers are masters now. `mqadmin electMaster` changes the roles permanently.
-    fn note_masters(&mut self) {
+    fn record_masters(&mut self) {
         let mut all: Vec<_> = self.running_brokers().enumerate().collect();
-        all.sort_by_cached_key(|(_, one)| {
-            let broker = &one.broker;
+        all.sort_by_cached_key(|(_, running)| {
+            let broker = &running.broker;
             (
                 broker.config.get().broker.broker_id,
                 broker.identity.name.clone(),
             )
         });
-        let indexes = |wanted: bool| {
-            let found = all.iter().filter(|(_, one)| is_master(one) == wanted);
+        let indexes = |select_masters: bool| {
+            let found = all
+                .iter()
+                .filter(|(_, running)| is_master(running) == select_masters);
             found.map(|(index, _)| *index).collect()
         };
         (self.masters, self.slaves) = (indexes(true), indexes(false));
@@ -101,24 +103,24 @@ impl Roles {
 
     /// Waits until this many masters have this many slaves in sync, so that the first sends are replicated.
     async fn wait_for_slaves(&self, masters: usize, slaves: usize) {
-        let (begun, limit) = match self.elects {
-            true => (Instant::now(), ELECTION),
-            false => (Instant::now(), SLAVES_CONNECT),
+        let (started, limit) = match self.elects {
+            true => (Instant::now(), ELECTION_TIMEOUT),
+            false => (Instant::now(), SLAVE_CONNECT_TIMEOUT),
         };
-        let in_sync = |one: &Running| {
-            let connected = one.broker.slaves.connected().into_iter();
+        let in_sync = |running: &Running| {
+            let connected = running.broker.slaves.connected().into_iter();
             connected.filter(|(_, slave)| slave.in_sync).count()
         };
         let are_ready = || {
-            let found = self.running_brokers().filter(|one| is_master(one));
-            found.filter(|one| in_sync(one) >= slaves).count() == masters
+            let found = self.running_brokers().filter(|running| is_master(running));
+            found.filter(|running| in_sync(running) >= slaves).count() == masters
         };
-        while !are_ready() && begun.elapsed() < limit {
+        while !are_ready() && started.elapsed() < limit {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let found: Vec<_> = self
             .running_brokers()
-            .filter(|one| is_master(one))
+            .filter(|running| is_master(running))
             .collect();
         if found.len() < masters {
             tracing::warn!(
@@ -126,7 +128,10 @@ impl Roles {
                 found.len()
             );
         }
-        for master in found.into_iter().filter(|one| in_sync(one) < slaves) {
+        for master in found
+            .into_iter()
+            .filter(|running| in_sync(running) < slaves)
+        {
             tracing::warn!(
                 "the broker at {} has {} of {slaves} slaves after {limit:?}; `mqadmin broker replicas` tells why",
                 master.advertised(),
@@ -138,7 +143,9 @@ impl Roles {
     pub(super) fn addresses(&self) -> Addresses {
         let advertised = |indexes: &[usize]| {
             let found = indexes.iter().filter_map(|at| self.brokers[*at].running());
-            found.map(|one| one.advertised().to_owned()).collect()
+            found
+                .map(|running| running.advertised().to_owned())
+                .collect()
         };
         let brokers = self.masters.iter().chain(&self.slaves);
         let metrics = (self.name_servers.iter().map(Slot::metrics))
@@ -168,7 +175,7 @@ impl Roles {
         }
         let filter_servers = self.filter_servers.into_iter();
         for filter_server in filter_servers.filter_map(Slot::into_running) {
-            filter_server.stop(DRAIN).await;
+            filter_server.stop(DRAIN_TIMEOUT).await;
         }
         // Slaves stop last, so that they copy everything that the masters store.
         let brokers = self.brokers.into_iter().filter_map(Slot::into_running);
@@ -185,7 +192,7 @@ impl Roles {
             }
         }
         for name_server in self.name_servers.into_iter().filter_map(Slot::into_running) {
-            name_server.stop(DRAIN).await;
+            name_server.stop(DRAIN_TIMEOUT).await;
         }
         stopped
     }
@@ -197,16 +204,16 @@ fn is_master(running: &Running) -> bool {
 
 impl ClusterBuilder {
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
-        let place = (self.host, self.ports);
+        let listen = (self.host, self.ports);
         let name_servers =
-            name_servers::start(self.name_servers, place, folder, &self.name_server_setup)?;
+            name_servers::start(self.name_servers, listen, folder, &self.name_server_setup)?;
         let slot = |running: minimq_namesrv::Running| {
             let addresses = (running.local_addr(), running.metrics_addr());
             Slot::new(running, addresses)
         };
         let mut roles = Roles {
             host: self.advertised_host(),
-            inside: inside(self.host),
+            internal_ip: internal_ip(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
             name_server_ports: Vec::new(),
             elects: self.elects_masters(),
@@ -227,11 +234,11 @@ impl ClusterBuilder {
             }
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
-        roles.note_masters();
+        roles.record_masters();
         roles.register_name_server_ports();
         wait_for_catch_up(roles.running_brokers()).await;
-        let masters = Vec::from_iter(roles.running_brokers().filter(|one| is_master(one)));
-        let name_servers = roles.name_servers_at(roles.inside);
+        let masters = Vec::from_iter(roles.running_brokers().filter(|running| is_master(running)));
+        let name_servers = roles.name_servers_at(roles.internal_ip);
         if let Err(error) = self.set_up_catalog(&name_servers, &masters).await {
             let _ = roles.stop().await;
             return Err(error);
@@ -258,7 +265,7 @@ impl ClusterBuilder {
         port: Option<u16>,
     ) -> Result<proxy::Running, String> {
         let plan = BrokerPlan {
-            name_servers: roles.name_servers_at(roles.inside),
+            name_servers: roles.name_servers_at(roles.internal_ip),
             ..BrokerPlan::first(folder)
         };
         let config = self
@@ -281,9 +288,9 @@ impl ClusterBuilder {
         let addresses = (running.local_addr(), running.metrics_addr());
         let host = running.advertised().rsplit_once(':');
         let host = host.map_or("", |(host, _)| host).to_owned();
-        roles
-            .filter_settings
-            .push(security::of_filter_server(&running.broker.config.get()));
+        roles.filter_settings.push(security::filter_server_settings(
+            &running.broker.config.get(),
+        ));
         roles.brokers.push(Slot::new(running, addresses));
         roles.broker_hosts.push(host);
         for _ in 0..self.filter_servers {
@@ -294,7 +301,7 @@ impl ClusterBuilder {
         Ok(())
     }
 
-    /// `port` applies only if the settings ask for a free one.
+    /// Starts a broker. `port` is used only if its settings ask for any free port.
     pub(super) async fn start_broker(
         &self,
         folder: &Path,
@@ -305,7 +312,7 @@ impl ClusterBuilder {
         let plan = BrokerPlan {
             folder,
             index,
-            name_servers: roles.name_servers_at(roles.inside),
+            name_servers: roles.name_servers_at(roles.internal_ip),
             metrics_port: metrics,
         };
         let config = self.broker_config(&plan, StoreAccess::Write)?;
@@ -316,7 +323,7 @@ impl ClusterBuilder {
             }
         }
         let started = Broker::start_at(config, port, |_| {}).await;
-        let running = started.map_err(|source| self.does_not_start(index, source))?;
+        let running = started.map_err(|source| self.broker_start_error(index, source))?;
         declare_deployment(&running, Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)
@@ -330,7 +337,7 @@ impl ClusterBuilder {
         (port, metrics): (u16, u16),
     ) -> Result<filter_servers::Running, ClusterError> {
         let ports = (SocketAddr::new(self.host, port), metrics);
-        let address = SocketAddr::new(roles.inside, roles.brokers[broker].address().port());
+        let address = SocketAddr::new(roles.internal_ip, roles.brokers[broker].address().port());
         filter_servers::start(
             ports,
             address,
@@ -339,7 +346,7 @@ impl ClusterBuilder {
         )
     }
 
-    pub(super) fn does_not_start(
+    pub(super) fn broker_start_error(
         &self,
         index: usize,
         source: minimq_broker::StartError,

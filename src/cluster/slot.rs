@@ -1,4 +1,5 @@
-//! The place of one role in a cluster: its addresses stay the same while the role stops and starts.
+//! `Slot` holds one server (*role*) of an embedded cluster, and keeps its ports reserved while it is stopped, so that
+//! it restarts at the same addresses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,10 +7,10 @@ use std::time::Duration;
 use minimq_remoting::address::reserve;
 use tokio::net::TcpSocket;
 
-/// How often a port is asked for, and the pause between two attempts. A process that this one is starting has a copy of the
-/// listening socket for a moment.
-const TRIES: u32 = 100;
-const PAUSE: Duration = Duration::from_millis(10);
+/// Reserving a port is retried, because a child process that is being spawned briefly holds a copy of the listening
+/// socket.
+const MAX_RESERVE_ATTEMPTS: u32 = 100;
+const RESERVE_BACKOFF: Duration = Duration::from_millis(10);
 
 pub(super) struct Slot<R> {
     running: Option<R>,
@@ -46,7 +47,7 @@ impl<R> Slot<R> {
     }
 
     /// The main port and that of the metrics, if the role is stopped.
-    pub(super) fn vacant_ports(&self) -> Option<(u16, u16)> {
+    pub(super) fn ports_if_stopped(&self) -> Option<(u16, u16)> {
         let metrics = self.metrics.map_or(0, |address| address.port());
         self.running
             .is_none()
@@ -58,18 +59,18 @@ impl<R> Slot<R> {
         let stopped = stop(self.running.take()?).await;
         for address in [self.address].into_iter().chain(self.metrics) {
             // If another program has taken the port, the next start of the role says so.
-            for _ in 0..TRIES {
+            for _ in 0..MAX_RESERVE_ATTEMPTS {
                 if let Ok(socket) = reserve(address) {
                     self.reserved.push(socket);
                     break;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RESERVE_BACKOFF).await;
             }
         }
         Some(stopped)
     }
 
-    pub(super) fn fill(&mut self, running: R) {
+    pub(super) fn set_running(&mut self, running: R) {
         debug_assert!(self.running.is_none(), "a role runs once");
         self.running = Some(running);
         self.reserved.clear();

@@ -75,7 +75,7 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) allow_filter_uploads: bool,
     /// With 0, the node runs no filters.
-    #[arg(long, value_name = "N", default_value_t = filter_servers::USUAL, value_parser = clap::value_parser!(u8).range(0..=1))]
+    #[arg(long, value_name = "N", default_value_t = filter_servers::DEFAULT_COUNT, value_parser = clap::value_parser!(u8).range(0..=1))]
     pub(super) filter_servers: u8,
     /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port. Give all nodes of a set
     /// the same one. Its host becomes a name in the certificate.

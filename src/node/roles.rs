@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::options::Options;
 use super::peers::Place;
 use super::settings::{MIN_IN_SYNC, Settings};
-use crate::defaults::DRAIN;
+use crate::defaults::DRAIN_TIMEOUT;
 use crate::{filter_servers, proxy};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -203,7 +203,7 @@ impl<'s> Roles<'s> {
 
     async fn stop_name_server(&mut self) {
         if let Some(name_server) = self.name_server.take() {
-            name_server.stop(DRAIN).await;
+            name_server.stop(DRAIN_TIMEOUT).await;
         }
     }
 

@@ -18,7 +18,7 @@ use super::peers::{Peer, Place};
 use crate::data::LOG_FILE_SIZE;
 use crate::key_values::{Settings as Pairs, setting};
 use crate::name_servers::{self, Group, Setup};
-use crate::ports::inside;
+use crate::ports::internal_ip;
 use crate::security;
 
 pub(super) const MIN_IN_SYNC: &str = "minInSyncReplicas";
@@ -47,7 +47,7 @@ impl Settings<'_> {
     /// Where the other roles of this node reach its broker.
     pub(super) fn own_broker(&self) -> SocketAddr {
         SocketAddr::new(
-            inside(self.place.listen),
+            internal_ip(self.place.listen),
             self.place.own().ports().broker(0),
         )
     }
@@ -166,7 +166,7 @@ impl Settings<'_> {
     /// The keys of the broker that also apply to the name server and the filter server.
     fn shared_with(&self, broker: &BrokerConfig) -> Pairs {
         let mut shared = self.tls();
-        shared.extend(security::accounts(broker));
+        shared.extend(security::account_settings(broker));
         broker.show(&mut |key, value| {
             if key.name.starts_with("metrics") && key.name != "metricsPromExporterPort" {
                 shared.extend(
@@ -216,10 +216,10 @@ impl Settings<'_> {
         };
         let group = Group {
             peers: place.peers.iter().map(Peer::address).collect(),
-            own: place.slot,
+            local_index: place.slot,
         };
         let listen = SocketAddr::new(place.listen, place.own().port);
-        let folder = name_servers::own_folder(self.folder.path(), 0);
+        let folder = name_servers::server_folder(self.folder.path(), 0);
         name_servers::start_member(
             &group,
             (listen, place.own().ports().metrics(None)),
@@ -231,7 +231,7 @@ impl Settings<'_> {
 
     pub(super) fn filter_server(&self, broker: &BrokerConfig) -> Pairs {
         let mut settings = self.shared_with(broker);
-        settings.extend(security::of_filter_server(broker));
+        settings.extend(security::filter_server_settings(broker));
         settings.push(setting(
             "allowFilterUploads",
             self.options.allow_filter_uploads,
