@@ -1,19 +1,20 @@
-//! Topic, messages, route, lag, statistics.
+//! The basic steps of `minimq demo`: create a topic, send, and inspect the route, consumer lag and statistics. Each
+//! step checks its result and returns a line to print.
 
 use std::time::Duration;
 
 use minimq_client::{Filter, Message};
 use minimq_protocol::body::{FilterStats, TopicConfig};
 
-use super::filters::{EVERY_THIRD, FILTERED};
-use super::seen::{reader, sequence_id, watch};
-use super::{MESSAGES, StepResult, TOPIC, Tour, check, text, until};
+use super::filters::{EVERY_THIRD, FILTERED_GROUP};
+use super::seen::{reader, sequence_id, start_recording};
+use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text, poll_until};
 
-/// Messages that are sent while a group is away.
-const MORE: u32 = 20;
+/// Number of messages sent while the consumer group is offline.
+const EXTRA_MESSAGES: u32 = 20;
 
 impl Tour {
-    pub(super) fn parts(&self, ready: Duration) -> String {
+    pub(super) fn describe_cluster(&self, ready: Duration) -> String {
         let cluster = &self.cluster;
         format!(
             "name server {}, broker {}, filter servers {}: ready in {} ms",
@@ -34,8 +35,8 @@ impl Tour {
         let brokers = admin
             .create_topic_in_cluster("DefaultCluster", &config)
             .await
-            .map_err(text)?;
-        until("the name server knows the topic", async || {
+            .map_err(error_text)?;
+        poll_until("the name server knows the topic", async || {
             self.client.route(TOPIC).await.ok()
         })
         .await?;
@@ -55,7 +56,7 @@ impl Tour {
             let message = Message::new(TOPIC, format!("message {n}"))
                 .property("SequenceId", n.to_string())
                 .property("price", (2 * n).to_string());
-            producer.send(message).await.map_err(text)?;
+            producer.send(message).await.map_err(error_text)?;
         }
         producer.shutdown().await;
         Ok(())
@@ -63,9 +64,9 @@ impl Tour {
 
     pub(super) async fn route(&self) -> StepResult {
         let admin = self.client.admin();
-        let mut wanted = self.cluster.filter_servers().to_vec();
-        wanted.sort();
-        let route = until("the route names both filter servers", async || {
+        let mut expected = self.cluster.filter_servers().to_vec();
+        expected.sort();
+        let route = poll_until("the route names both filter servers", async || {
             let route = admin.topic_route(TOPIC).await.ok()?;
             let mut listed: Vec<String> = route
                 .data
@@ -75,7 +76,7 @@ impl Tour {
                 .cloned()
                 .collect();
             listed.sort();
-            (listed == wanted).then_some(route)
+            (listed == expected).then_some(route)
         })
         .await?;
         check(route.readable.len() == 4, || {
@@ -83,85 +84,103 @@ impl Tour {
         })?;
         Ok(format!(
             "{TOPIC} is read from 4 queues of broker-a, filtered at {}",
-            wanted.join(" or ")
+            expected.join(" or ")
         ))
     }
 
-    /// How many messages of the topic a group has not passed.
+    /// How many messages of the topic the group has not consumed yet.
     async fn lag_of(&self, group: &str) -> Result<i64, String> {
         let stats = self.client.admin().consume_stats(group, Some(TOPIC)).await;
-        let queues = stats.map_err(text)?.offset_table.into_values();
+        let queues = stats.map_err(error_text)?.offset_table.into_values();
         Ok(queues
             .map(|queue| queue.broker_offset - queue.consumer_offset)
             .sum())
     }
 
     pub(super) async fn lag(&self) -> StepResult {
-        self.send_numbered(MESSAGES..MESSAGES + MORE).await?;
+        self.send_numbered(MESSAGES..MESSAGES + EXTRA_MESSAGES)
+            .await?;
         // The broker counts a message a moment after it was stored.
-        let more = i64::from(MORE);
-        until("the group lags by what was sent", async || {
-            self.lag_of(FILTERED).await.ok().filter(|lag| *lag == more)
+        let more = i64::from(EXTRA_MESSAGES);
+        poll_until("the group lags by what was sent", async || {
+            self.lag_of(FILTERED_GROUP)
+                .await
+                .ok()
+                .filter(|lag| *lag == more)
         })
         .await?;
-        let consumer = reader(&self.client, FILTERED, TOPIC, Filter::wasm(EVERY_THIRD));
-        let (consumer, seen) = watch(consumer, sequence_id).await?;
-        self.passed(FILTERED, &consumer).await?;
+        let consumer = reader(
+            &self.client,
+            FILTERED_GROUP,
+            TOPIC,
+            Filter::wasm(EVERY_THIRD),
+        );
+        let (consumer, seen) = start_recording(consumer, sequence_id).await?;
+        self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
         consumer.shutdown().await;
-        let wanted = [102, 105, 108, 111, 114, 117];
-        check(seen.sorted() == wanted, || {
-            format!("{FILTERED} got {:?} instead of {wanted:?}", seen.sorted())
+        let expected = [102, 105, 108, 111, 114, 117];
+        check(seen.sorted() == expected, || {
+            format!(
+                "{FILTERED_GROUP} got {:?} instead of {expected:?}",
+                seen.sorted()
+            )
         })?;
         Ok(format!(
-            "{MORE} more messages while {FILTERED} was away: lag {MORE}; it came back, took the {} it wants: lag 0",
-            wanted.len()
+            "{EXTRA_MESSAGES} more messages while {FILTERED_GROUP} was away: lag {EXTRA_MESSAGES}; it came back, took the {} it wants: lag 0",
+            expected.len()
         ))
     }
 
-    /// The figures of a group's filter at all filter servers.
-    async fn figures(&self, group: &str) -> Result<Vec<FilterStats>, String> {
+    /// The stats of a group's filter at all filter servers.
+    async fn filter_stats(&self, group: &str) -> Result<Vec<FilterStats>, String> {
         let admin = self.client.admin();
         let mut all = Vec::new();
         for addr in self.cluster.filter_servers() {
-            let figures = admin.filter_stats(addr).await.map_err(text)?;
-            all.extend(figures.filters);
+            let filter_stats = admin.filter_stats(addr).await.map_err(error_text)?;
+            all.extend(filter_stats.filters);
         }
         all.retain(|filter| filter.consumer_group == group);
         Ok(all)
     }
 
     pub(super) async fn statistics(&self) -> StepResult {
-        let figures = self.figures(FILTERED).await?;
-        let sum = |of: fn(&FilterStats) -> i64| figures.iter().map(of).sum::<i64>();
-        let (received, matched) = (sum(|one| one.received), sum(|one| one.matched));
-        // These are minimum values: pulls that were held when the group left have also filtered some messages.
+        let filter_stats = self.filter_stats(FILTERED_GROUP).await?;
+        let sum = |of: fn(&FilterStats) -> i64| filter_stats.iter().map(of).sum::<i64>();
+        let (received, matched) = (sum(|stats| stats.received), sum(|stats| stats.matched));
+        // These are lower bounds: long polls still open when the group left have also filtered some messages.
         check(
-            received >= i64::from(MESSAGES + MORE) && matched >= 36 && sum(|one| one.failed) == 0,
+            received >= i64::from(MESSAGES + EXTRA_MESSAGES)
+                && matched >= 36
+                && sum(|stats| stats.failed) == 0,
             || format!("the filter servers count {received} messages and {matched} matches"),
         )?;
-        let median = figures.iter().map(|one| one.p50_nanos).max().unwrap_or(0);
+        let median = filter_stats
+            .iter()
+            .map(|stats| stats.p50_nanos)
+            .max()
+            .unwrap_or(0);
         let stats = self.client.admin().topic_stats(TOPIC).await;
-        let queues = stats.map_err(text)?.offset_table;
+        let queues = stats.map_err(error_text)?.offset_table;
         let stored: i64 = queues
             .values()
             .map(|queue| queue.max_offset - queue.min_offset)
             .sum();
-        check(stored == i64::from(MESSAGES + MORE), || {
+        check(stored == i64::from(MESSAGES + EXTRA_MESSAGES), || {
             format!("the broker counts {stored} messages")
         })?;
         Ok(format!(
-            "{stored} messages stored in {TOPIC}; for {FILTERED} the filter servers looked at {received} and let {matched} through, {:.1} µs each",
+            "{stored} messages stored in {TOPIC}; for {FILTERED_GROUP} the filter servers looked at {received} and let {matched} through, {:.1} µs each",
             median as f64 / 1000.0
         ))
     }
 
-    /// Waits until a group has passed everything in the topic.
-    pub(super) async fn passed(
+    /// Waits until the group's committed offsets reach the end of the topic.
+    pub(super) async fn wait_for_zero_lag(
         &self,
         group: &str,
         consumer: &minimq_client::PushConsumer,
     ) -> Result<(), String> {
-        until("the group has passed all messages", async || {
+        poll_until("the group has passed all messages", async || {
             consumer.commit().await;
             self.lag_of(group).await.ok().filter(|lag| *lag == 0)
         })

@@ -1,28 +1,36 @@
-//! Order, delay, transactions and duplicates.
+//! The steps of `minimq demo` on delivery: ordering, deduplication, timers, delay levels and transactions. Each step
+//! checks its result and returns a line to print.
 
 use std::time::{Duration, Instant};
 
 use minimq_client::{Delivery, Filter, Message, OrderedOutcome, TransactionState};
 use minimq_protocol::body::TopicConfig;
 
-use super::seen::{Seen, body, reader, watch};
-use super::{StepResult, Tour, check, text};
+use super::seen::{Seen, body, reader, start_recording};
+use super::{StepResult, Tour, check, error_text};
 
-/// The shortest delay.
+/// The duration of delay level 1.
 const DELAY: Duration = Duration::from_secs(1);
 
-/// No delay level has this time.
+/// The delay of the timer message, chosen to match no delay level.
 const TIMER: Duration = Duration::from_millis(250);
 
 impl Tour {
     pub(super) async fn ordered(&self) -> StepResult {
         let steps = ["created", "paid", "shipped"];
         let producer = self.client.producer("demo-orders-producer");
-        let producer = producer.strict_order(true).build().await.map_err(text)?;
+        let producer = producer
+            .strict_order(true)
+            .build()
+            .await
+            .map_err(error_text)?;
         for step in steps {
             for order in ["order-1", "order-2"] {
                 let message = Message::new("DemoOrders", step).key(order);
-                producer.send_keyed(order, message).await.map_err(text)?;
+                producer
+                    .send_keyed(order, message)
+                    .await
+                    .map_err(error_text)?;
             }
         }
         let seen = Seen::default();
@@ -39,18 +47,20 @@ impl Tour {
                 async move { outcome }
             })
             .await
-            .map_err(text)?;
+            .map_err(error_text)?;
         seen.wait(6).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
         let all = seen.all();
         for order in ["order-1", "order-2"] {
-            let its: Vec<&str> = all
+            let received: Vec<&str> = all
                 .iter()
                 .filter(|(of, _)| of == order)
                 .map(|(_, step)| step.as_str())
                 .collect();
-            check(its == steps, || format!("{order} came as {its:?}"))?;
+            check(received == steps, || {
+                format!("{order} came as {received:?}")
+            })?;
         }
         Ok(
             "two orders were created, paid and shipped in that order, though each message of the second one failed once"
@@ -65,12 +75,12 @@ impl Tour {
             admin
                 .create_topic_with(broker, &topic, "+dedup.window=120")
                 .await
-                .map_err(text)?;
+                .map_err(error_text)?;
         }
         let producer = self.producer("demo-once-producer").await?;
         let payment = Message::new("DemoOnce", "paid").dedup_id("order-17");
-        let first = producer.send(payment.clone()).await.map_err(text)?;
-        let second = producer.send(payment).await.map_err(text)?;
+        let first = producer.send(payment.clone()).await.map_err(error_text)?;
+        let second = producer.send(payment).await.map_err(error_text)?;
         producer.shutdown().await;
         check(
             !first.is_duplicate() && second.is_duplicate() && second.offset_id == first.offset_id,
@@ -88,60 +98,63 @@ impl Tour {
         let receipt = producer
             .send(timed("cancel", Duration::from_secs(90)))
             .await
-            .map_err(text)?;
+            .map_err(error_text)?;
         let handle = receipt
             .recall_handle()
             .ok_or("the receipt has no recall handle")?;
-        producer.recall(handle).await.map_err(text)?;
+        producer.recall(handle).await.map_err(error_text)?;
         let waiting = self
             .client
             .admin()
             .waiting_messages("DemoTimer", None, 10)
             .await
-            .map_err(text)?;
+            .map_err(error_text)?;
         check(waiting.is_empty(), || {
             format!("after the recall these wait: {waiting:?}")
         })?;
-        producer.send(timed("remind", TIMER)).await.map_err(text)?;
+        producer
+            .send(timed("remind", TIMER))
+            .await
+            .map_err(error_text)?;
         let consumer = reader(&self.client, "demo-timer", "DemoTimer", Filter::all());
         let waited = |message: &Delivery| message.stored_ms() - message.born_ms();
-        let (consumer, seen) = watch(consumer, waited).await?;
+        let (consumer, seen) = start_recording(consumer, waited).await?;
         seen.wait(1).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
-        let (after, wanted) = (seen.all()[0], TIMER.as_millis() as i64);
-        check(after >= wanted, || {
-            format!("a timer of {wanted} ms took {after} ms")
+        let (after, expected) = (seen.all()[0], TIMER.as_millis() as i64);
+        check(after >= expected, || {
+            format!("a timer of {expected} ms took {after} ms")
         })?;
         Ok(format!(
-            "a message for {wanted} ms later was delivered after {after} ms; one for 90 s later was recalled"
+            "a message for {expected} ms later was delivered after {after} ms; one for 90 s later was recalled"
         ))
     }
 
     pub(super) async fn delay(&self) -> StepResult {
         let producer = self.producer("demo-delay-producer").await?;
-        // The consumer is there before the messages.
+        // A first message shows that the consumer is running before the delay is measured.
         let first = producer.send(Message::new("DemoDelay", "first")).await;
-        first.map_err(text)?;
-        let begin = Instant::now();
+        first.map_err(error_text)?;
+        let started = Instant::now();
         let consumer = reader(&self.client, "demo-delay", "DemoDelay", Filter::all());
-        let arrival = move |message: &Delivery| (begin.elapsed(), body(message));
-        let (consumer, seen) = watch(consumer, arrival).await?;
+        let arrival = move |message: &Delivery| (started.elapsed(), body(message));
+        let (consumer, seen) = start_recording(consumer, arrival).await?;
         seen.wait(1).await?;
-        let sent = begin.elapsed();
+        let sent = started.elapsed();
         for message in [
             Message::new("DemoDelay", "later").delay_level(1),
             Message::new("DemoDelay", "now"),
         ] {
-            producer.send(message).await.map_err(text)?;
+            producer.send(message).await.map_err(error_text)?;
         }
         seen.wait(3).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
         let all = seen.all();
-        let came: Vec<&str> = all.iter().map(|(_, body)| body.as_str()).collect();
-        check(came == ["first", "now", "later"], || {
-            format!("they came as {came:?}")
+        let received: Vec<&str> = all.iter().map(|(_, body)| body.as_str()).collect();
+        check(received == ["first", "now", "later"], || {
+            format!("they came as {received:?}")
         })?;
         let after = all
             .last()
@@ -157,13 +170,14 @@ impl Tour {
     }
 
     pub(super) async fn transaction(&self) -> StepResult {
-        let asked = Seen::default();
-        let log = asked.clone();
+        let checked = Seen::default();
+        let log = checked.clone();
         let producer = self
             .client
             .producer("demo-transactions-producer")
             .transaction_checker(move |message| {
-                // On a slow disk the broker also asks about the others, or twice, and every commit is delivered.
+                // Commit only the open transaction, and only once. On a slow disk the broker also checks the others, or
+                // checks twice, and every commit is delivered.
                 let what = body(&message);
                 let state = match what == "left open" && !log.all().contains(&what) {
                     true => TransactionState::Commit,
@@ -174,7 +188,7 @@ impl Tour {
             })
             .build()
             .await
-            .map_err(text)?;
+            .map_err(error_text)?;
         let topic = "DemoTransactions";
         for (what, state) in [
             ("committed", TransactionState::Commit),
@@ -182,18 +196,18 @@ impl Tour {
             ("left open", TransactionState::Unknown),
         ] {
             let transaction = producer.begin(Message::new(topic, what)).await;
-            let transaction = transaction.map_err(text)?;
-            transaction.end(state).await.map_err(text)?;
+            let transaction = transaction.map_err(error_text)?;
+            transaction.end(state).await.map_err(error_text)?;
         }
         let consumer = reader(&self.client, "demo-transactions", topic, Filter::all());
-        let (consumer, seen) = watch(consumer, body).await?;
+        let (consumer, seen) = start_recording(consumer, body).await?;
         seen.wait(2).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
         check(seen.sorted() == ["committed", "left open"], || {
             format!("{:?} were delivered", seen.sorted())
         })?;
-        check(asked.all().contains(&"left open".to_owned()), || {
+        check(checked.all().contains(&"left open".to_owned()), || {
             "the broker never asked about the open one".to_owned()
         })?;
         Ok("one committed and delivered, one rolled back and not; the broker asked about a third left open, then delivered it".to_owned())

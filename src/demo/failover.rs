@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message, SendStatus};
 
-use super::seen::{body, reader, watch};
-use super::{check, text};
+use super::seen::{body, reader, start_recording};
+use super::{check, error_text};
 use crate::name_servers;
 use crate::ports::Ports;
 
 const TOPIC: &str = "DemoFailover";
 /// How long the application sends before the kill, and after it can send again.
-const SENDS: Duration = Duration::from_secs(2);
-/// A new master takes messages after about 7 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEND_DURATION: Duration = Duration::from_secs(2);
+/// Limit for each wait. A failover normally takes about 7 s.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker in a process of its own; killed when dropped.
 struct Broker {
@@ -29,7 +29,7 @@ struct Broker {
 
 impl Broker {
     fn start(name_servers: &str, folder: &Path, id: usize) -> Result<Self, String> {
-        let own = std::env::current_exe().map_err(text)?;
+        let executable = std::env::current_exe().map_err(error_text)?;
         let settings = [
             format!("namesrvAddr={name_servers}"),
             format!("brokerId={id}"),
@@ -48,7 +48,7 @@ impl Broker {
             "diskSpaceCleanForciblyRatio=100".to_owned(),
             "logLevel=error".to_owned(),
         ];
-        let mut command = Command::new(own);
+        let mut command = Command::new(executable);
         command
             .arg("broker")
             .stdout(Stdio::piped())
@@ -56,7 +56,7 @@ impl Broker {
         for setting in settings {
             command.args(["--set", &setting]);
         }
-        let mut process = command.spawn().map_err(text)?;
+        let mut process = command.spawn().map_err(error_text)?;
         let mut lines = process.stdout.take().map(|out| BufReader::new(out).lines());
         // "The broker[broker-a, 127.0.0.1:1234] boot success. …"
         let address = lines.as_mut().and_then(|lines| {
@@ -73,7 +73,7 @@ impl Broker {
     }
 
     fn kill(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -85,7 +85,7 @@ impl Drop for Broker {
     }
 }
 
-/// What the application was told.
+/// The outcomes of the sends so far.
 #[derive(Default)]
 struct Sent {
     acknowledged: BTreeSet<String>,
@@ -98,10 +98,10 @@ struct Sent {
 /// # Errors
 /// If the cluster does not start, or no new master is elected.
 pub(crate) async fn run() -> Result<bool, String> {
-    let folder = tempfile::tempdir().map_err(text)?;
-    let place = (Ipv4Addr::LOCALHOST.into(), Ports::Free);
-    let servers = name_servers::start(3, place, folder.path(), &name_servers::Setup::default())
-        .map_err(text)?;
+    let folder = tempfile::tempdir().map_err(error_text)?;
+    let listen = (Ipv4Addr::LOCALHOST.into(), Ports::Free);
+    let servers = name_servers::start(3, listen, folder.path(), &name_servers::Setup::default())
+        .map_err(error_text)?;
     let addresses = servers.iter().map(|server| server.local_addr().to_string());
     let addresses = addresses.collect::<Vec<_>>().join(";");
     let brokers = (0..3).map(|id| Broker::start(&addresses, folder.path(), id));
@@ -110,27 +110,27 @@ pub(crate) async fn run() -> Result<bool, String> {
         "Three name servers and three brokers run. They elect a master, which takes some seconds."
     );
 
-    let client = Client::connect(&addresses).await.map_err(text)?;
+    let client = Client::connect(&addresses).await.map_err(error_text)?;
     let producer = client.producer("demo-failover");
     let producer = producer
         .timeout(Duration::from_secs(1))
         .build()
         .await
-        .map_err(text)?;
+        .map_err(error_text)?;
     let mut sent = Sent::default();
-    // Sends until `enough` time has passed since the first message that is on two brokers.
+    // Sends until `enough` time has passed since the first acknowledgement. Returns how long that acknowledgement took.
     let send = async |sent: &mut Sent, enough: Duration| {
-        let (begun, mut served) = (Instant::now(), None);
-        while served.is_none_or(|since: Instant| since.elapsed() < enough) {
+        let (started, mut first_ack) = (Instant::now(), None);
+        while first_ack.is_none_or(|since: Instant| since.elapsed() < enough) {
             let body = sent.next.to_string();
             sent.next += 1;
             match producer.send(Message::new(TOPIC, body.clone())).await {
                 Ok(receipt) if receipt.status == SendStatus::Stored => {
-                    served.get_or_insert_with(Instant::now);
+                    first_ack.get_or_insert_with(Instant::now);
                     sent.acknowledged.insert(body);
                 }
-                _ if begun.elapsed() > PATIENCE => {
-                    return Err(format!("no master takes messages within {PATIENCE:?}"));
+                _ if started.elapsed() > TIMEOUT => {
+                    return Err(format!("no master takes messages within {TIMEOUT:?}"));
                 }
                 _ => {
                     sent.failed += 1;
@@ -138,10 +138,10 @@ pub(crate) async fn run() -> Result<bool, String> {
                 }
             }
         }
-        Ok(served.map_or(Duration::ZERO, |since| since - begun))
+        Ok(first_ack.map_or(Duration::ZERO, |since| since - started))
     };
-    send(&mut sent, SENDS).await?;
-    let master = client.admin().cluster_info().await.map_err(text)?;
+    send(&mut sent, SEND_DURATION).await?;
+    let master = client.admin().cluster_info().await.map_err(error_text)?;
     let master = master
         .broker_addr_table
         .get("broker-a")
@@ -154,20 +154,20 @@ pub(crate) async fn run() -> Result<bool, String> {
         sent.acknowledged.len()
     );
     let before = sent.failed;
-    let without = send(&mut sent, SENDS).await?;
+    let outage = send(&mut sent, SEND_DURATION).await?;
     println!(
         "Another broker is master: the application could not send for {:.1} s, and had {} errors.",
-        without.as_secs_f64(),
+        outage.as_secs_f64(),
         sent.failed - before
     );
 
     let consumer = reader(&client, "demo-failover", TOPIC, Filter::all());
-    let (consumer, seen) = watch(consumer, body).await?;
-    let begun = Instant::now();
+    let (consumer, seen) = start_recording(consumer, body).await?;
+    let started = Instant::now();
     let missing = loop {
         let found: BTreeSet<String> = seen.all().into_iter().collect();
         let missing = sent.acknowledged.difference(&found).count();
-        if missing == 0 || begun.elapsed() > PATIENCE {
+        if missing == 0 || started.elapsed() > TIMEOUT {
             break missing;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -180,12 +180,12 @@ pub(crate) async fn run() -> Result<bool, String> {
         server.stop(Duration::ZERO).await;
     }
     let all = sent.acknowledged.len();
-    let whole = check(missing == 0, || {
+    let verdict = check(missing == 0, || {
         format!("WRONG: {missing} of {all} acknowledged messages are lost.")
     });
-    match &whole {
+    match &verdict {
         Ok(()) => println!("All {all} acknowledged messages are there: nothing is lost."),
-        Err(wrong) => println!("{wrong}"),
+        Err(message) => println!("{message}"),
     }
-    Ok(whole.is_ok())
+    Ok(verdict.is_ok())
 }

@@ -1,44 +1,53 @@
-//! Filters: WebAssembly at the filter servers, uploaded and deployed, and SQL at the broker.
+//! The steps of `minimq demo` on message filters: WebAssembly filters at the filter servers (uploaded by a consumer, or
+//! deployed by an administrator), and SQL filters at the broker.
 
 use minimq_client::{Client, Filter};
 use minimq_protocol::body::FilterAttachment;
 
-use super::seen::{Seen, reader, sequence_id, watch};
-use super::{MESSAGES, StepResult, TOPIC, Tour, check, text};
+use super::seen::{Seen, reader, sequence_id, start_recording};
+use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text};
 
 /// The module of `filtersrv/examples` that keeps every third `SequenceId` above ten.
 pub(super) const EVERY_THIRD: &str = include_str!("sequence_id.wat");
-/// The one that keeps a `price` of at most 100.
+/// The module that keeps a `price` of at most 100.
 const AFFORDABLE: &str = include_str!("price.wat");
-/// The one that keeps a `price` of at most its parameter `limit`.
+/// The module that keeps a `price` of at most its parameter `limit`.
 const LIMIT: &str = include_str!("limit.wat");
-/// The group with the filter.
-pub(super) const FILTERED: &str = "demo-every-third";
+/// The consumer group that uses `EVERY_THIRD`.
+pub(super) const FILTERED_GROUP: &str = "demo-every-third";
 
 fn every_third() -> Vec<i64> {
     (12..i64::from(MESSAGES)).step_by(3).collect()
 }
 
-/// Checks that exactly these were received.
-fn exactly(seen: &Seen<i64>, wanted: &[i64]) -> Result<(), String> {
-    check(seen.sorted() == wanted, || {
-        format!("SequenceId {:?} came instead of {wanted:?}", seen.sorted())
+/// Checks that exactly the expected sequence ids were received.
+fn check_received(seen: &Seen<i64>, expected: &[i64]) -> Result<(), String> {
+    check(seen.sorted() == expected, || {
+        format!(
+            "SequenceId {:?} came instead of {expected:?}",
+            seen.sorted()
+        )
     })
 }
 
 impl Tour {
     pub(super) async fn wasm_filter(&self) -> StepResult {
-        let consumer = reader(&self.client, FILTERED, TOPIC, Filter::wasm(EVERY_THIRD));
-        let (consumer, seen) = watch(consumer, sequence_id).await?;
-        let wanted = every_third();
-        seen.wait(wanted.len()).await?;
-        self.passed(FILTERED, &consumer).await?;
+        let consumer = reader(
+            &self.client,
+            FILTERED_GROUP,
+            TOPIC,
+            Filter::wasm(EVERY_THIRD),
+        );
+        let (consumer, seen) = start_recording(consumer, sequence_id).await?;
+        let expected = every_third();
+        seen.wait(expected.len()).await?;
+        self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
         consumer.shutdown().await;
-        exactly(&seen, &wanted)?;
+        check_received(&seen, &expected)?;
         Ok(format!(
             "{} of {MESSAGES} messages came, SequenceId 12, 15, … 99; the other {} never left the broker's machine",
-            wanted.len(),
-            MESSAGES as usize - wanted.len()
+            expected.len(),
+            MESSAGES as usize - expected.len()
         ))
     }
 
@@ -46,31 +55,31 @@ impl Tour {
         let affordable: Vec<i64> = (0..=50).collect();
         let members = [(EVERY_THIRD, every_third()), (AFFORDABLE, affordable)];
         let mut running = Vec::new();
-        for (n, (module, wanted)) in members.into_iter().enumerate() {
-            // Members of one process need a place of their own each for their offsets.
+        for (n, (module, expected)) in members.into_iter().enumerate() {
+            // Broadcasting consumers in one process each need their own offset folder.
             let client = Client::builder()
                 .name_servers(self.cluster.name_server())
                 .offset_dir(self.cluster.data().join(format!("member-{n}")))
                 .build()
                 .await
-                .map_err(text)?;
+                .map_err(error_text)?;
             let filter = Filter::wasm(module);
             let consumer = reader(&client, "demo-members", TOPIC, filter).broadcast(true);
-            let (consumer, seen) = watch(consumer, sequence_id).await?;
-            running.push((client, consumer, seen, wanted));
+            let (consumer, seen) = start_recording(consumer, sequence_id).await?;
+            running.push((client, consumer, seen, expected));
         }
-        let mut came = Vec::new();
-        for (client, consumer, seen, wanted) in running {
-            seen.wait(wanted.len()).await?;
+        let mut counts = Vec::new();
+        for (client, consumer, seen, expected) in running {
+            seen.wait(expected.len()).await?;
             consumer.shutdown().await;
             client.shutdown().await;
-            exactly(&seen, &wanted)?;
-            came.push(seen.len());
+            check_received(&seen, &expected)?;
+            counts.push(seen.len());
         }
         Ok(format!(
             "two members of one group with a filter each: one got {} messages (every third), the other {} (price at most 100)",
-            came.first().unwrap_or(&0),
-            came.last().unwrap_or(&0)
+            counts.first().unwrap_or(&0),
+            counts.last().unwrap_or(&0)
         ))
     }
 
@@ -79,21 +88,21 @@ impl Tour {
         let version = admin
             .deploy_filter("affordable", LIMIT)
             .await
-            .map_err(text)?
+            .map_err(error_text)?
             .version;
         let mut attachment = FilterAttachment::new("affordable", group, TOPIC);
         attachment.parameters.insert("limit".into(), "20".into());
-        let attached = admin.attach_filter(&attachment).await.map_err(text)?;
+        let attached = admin.attach_filter(&attachment).await.map_err(error_text)?;
         let consumer = reader(&self.client, group, TOPIC, Filter::all());
-        let (consumer, seen) = watch(consumer, sequence_id).await?;
-        let wanted = Vec::from_iter(0..=10);
-        seen.wait(wanted.len()).await?;
-        self.passed(group, &consumer).await?;
+        let (consumer, seen) = start_recording(consumer, sequence_id).await?;
+        let expected = Vec::from_iter(0..=10);
+        seen.wait(expected.len()).await?;
+        self.wait_for_zero_lag(group, &consumer).await?;
         consumer.shutdown().await;
-        exactly(&seen, &wanted)?;
+        check_received(&seen, &expected)?;
         Ok(format!(
             "a consumer that asked for everything got the {} messages that affordable@{version} keeps at {}",
-            wanted.len(),
+            expected.len(),
             attached.done.join(", ")
         ))
     }
@@ -101,10 +110,10 @@ impl Tour {
     pub(super) async fn sql_filter(&self) -> StepResult {
         let filter = Filter::sql("SequenceId BETWEEN 40 AND 44");
         let consumer = reader(&self.client, "demo-sql", TOPIC, filter);
-        let (consumer, seen) = watch(consumer, sequence_id).await?;
+        let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         seen.wait(5).await?;
         consumer.shutdown().await;
-        exactly(&seen, &[40, 41, 42, 43, 44])?;
+        check_received(&seen, &[40, 41, 42, 43, 44])?;
         Ok("the broker itself picked SequenceId 40 … 44".to_owned())
     }
 }

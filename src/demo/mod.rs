@@ -17,10 +17,10 @@ use crate::cluster::Cluster;
 
 /// The topic of most steps.
 const TOPIC: &str = "Demo";
-/// Messages in it, before the step about lag.
+/// Number of messages in `TOPIC` before the step about lag.
 const MESSAGES: u32 = 100;
-/// No step waits longer for anything.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Limit for each wait in a step.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Result of a step: a description, or what is wrong.
 type StepResult = Result<String, String>;
@@ -33,7 +33,11 @@ struct Tour {
 
 impl Tour {
     async fn producer(&self, group: &str) -> Result<Producer, String> {
-        self.client.producer(group).build().await.map_err(text)
+        self.client
+            .producer(group)
+            .build()
+            .await
+            .map_err(error_text)
     }
 }
 
@@ -41,21 +45,21 @@ impl Tour {
 #[derive(Debug, Default)]
 struct Report {
     steps: usize,
-    wrong: usize,
+    failed: usize,
 }
 
 impl Report {
-    fn print(&mut self, name: &str, result: &StepResult, yourself: &str) {
+    fn print(&mut self, name: &str, result: &StepResult, example: &str) {
         self.steps += 1;
         let text = match result {
             Ok(happened) => happened.clone(),
             Err(reason) => {
-                self.wrong += 1;
+                self.failed += 1;
                 format!("WRONG: {reason}")
             }
         };
         println!(
-            "{:>2} {name:<13} {text}\n   {:<13} > {yourself}",
+            "{:>2} {name:<13} {text}\n   {:<13} > {example}",
             self.steps, ""
         );
     }
@@ -66,21 +70,23 @@ impl Report {
 /// # Errors
 /// If the cluster does not start.
 pub(crate) async fn run() -> Result<bool, String> {
-    let begin = Instant::now();
+    let started = Instant::now();
     let cluster = Cluster::builder()
         .filter_servers(2)
         .set("transactionTimeOut", "300")
         .set("transactionCheckInterval", "200")
         .start()
         .await
-        .map_err(text)?;
-    let ready = begin.elapsed();
-    let client = Client::connect(cluster.name_server()).await.map_err(text)?;
+        .map_err(error_text)?;
+    let ready = started.elapsed();
+    let client = Client::connect(cluster.name_server())
+        .await
+        .map_err(error_text)?;
     let tour = Tour { cluster, client };
     let mut report = Report::default();
     report.print(
         "cluster",
-        &Ok(tour.parts(ready)),
+        &Ok(tour.describe_cluster(ready)),
         "minimq --filter-servers 2",
     );
     report.print(
@@ -151,35 +157,38 @@ pub(crate) async fn run() -> Result<bool, String> {
     );
     tour.client.shutdown().await;
     tour.cluster.stop().await;
-    let seconds = begin.elapsed().as_secs_f64();
-    match report.wrong {
+    let seconds = started.elapsed().as_secs_f64();
+    match report.failed {
         0 => println!("All {} steps were right, in {seconds:.1} s.", report.steps),
         wrong => println!(
             "{wrong} of {} steps went wrong, in {seconds:.1} s.",
             report.steps
         ),
     }
-    Ok(report.wrong == 0)
+    Ok(report.failed == 0)
 }
 
-fn text(error: impl Display) -> String {
+fn error_text(error: impl Display) -> String {
     error.to_string()
 }
 
-/// `Ok` if `right`.
-fn check(right: bool, wrong: impl FnOnce() -> String) -> Result<(), String> {
-    if right { Ok(()) } else { Err(wrong()) }
+/// Fails with `message()` unless `condition` holds.
+fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(message()) }
 }
 
-/// Asks again and again until there is something, at most [`PATIENCE`].
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> Result<T, String> {
-    let begin = Instant::now();
+/// Polls `attempt` until it returns a value, for at most `WAIT_TIMEOUT`.
+async fn poll_until<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Option<T>,
+) -> Result<T, String> {
+    let started = Instant::now();
     loop {
         if let Some(value) = attempt().await {
             return Ok(value);
         }
-        if begin.elapsed() > PATIENCE {
-            return Err(format!("not within {} s: {what}", PATIENCE.as_secs()));
+        if started.elapsed() > WAIT_TIMEOUT {
+            return Err(format!("not within {} s: {what}", WAIT_TIMEOUT.as_secs()));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

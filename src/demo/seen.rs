@@ -1,12 +1,12 @@
-//! What a consumer of the tour has seen.
+//! Helpers for `minimq demo` that run a consumer and record what it receives.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minimq_client::{Client, Delivery, Filter, PushConsumer, PushConsumerBuilder, StartFrom};
 
-use super::{text, until};
+use super::{error_text, poll_until};
 
-/// A list that a consumer's handler writes and a step reads. Clones are one list.
+/// A list that a consumer's handler appends to and a demo step reads. Clones share the list.
 #[derive(Debug)]
 pub(super) struct Seen<T>(Arc<Mutex<Vec<T>>>);
 
@@ -35,7 +35,7 @@ impl<T: Clone + Ord> Seen<T> {
         self.list().len()
     }
 
-    /// In the order of arrival.
+    /// All values, in the order of arrival.
     pub(super) fn all(&self) -> Vec<T> {
         self.list().clone()
     }
@@ -46,9 +46,9 @@ impl<T: Clone + Ord> Seen<T> {
         all
     }
 
-    /// Waits for this many.
+    /// Waits until at least `count` values are recorded.
     pub(super) async fn wait(&self, count: usize) -> Result<(), String> {
-        let waited = until("", async || (self.len() >= count).then_some(())).await;
+        let waited = poll_until("", async || (self.len() >= count).then_some(())).await;
         waited.map_err(|_| format!("only {} of {count} messages came", self.len()))
     }
 }
@@ -64,18 +64,18 @@ pub(super) fn reader(
     consumer.start_from(StartFrom::Beginning)
 }
 
-/// Runs a consumer that writes down `note` of each message.
-pub(super) async fn watch<T: Clone + Ord + Send + 'static>(
+/// Starts a consumer that records `extract(message)` for each message.
+pub(super) async fn start_recording<T: Clone + Ord + Send + 'static>(
     consumer: PushConsumerBuilder,
-    note: impl Fn(&Delivery) -> T + Send + Sync + 'static,
+    extract: impl Fn(&Delivery) -> T + Send + Sync + 'static,
 ) -> Result<(PushConsumer, Seen<T>), String> {
     let seen = Seen::default();
     let log = seen.clone();
     let consumer = consumer.run(move |message| {
-        log.add(note(&message));
+        log.add(extract(&message));
         async {}
     });
-    Ok((consumer.await.map_err(text)?, seen))
+    Ok((consumer.await.map_err(error_text)?, seen))
 }
 
 pub(super) fn body(message: &Delivery) -> String {
