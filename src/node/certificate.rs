@@ -1,4 +1,5 @@
-//! The files that a node derives from the key for its roles: its own certificate, the CAs, and the servers' accounts.
+//! Writes the files that `minimq node` derives from the cluster's key file: the node's TLS certificate, the trusted
+//! CAs, and the accounts with which servers sign requests. Also renews the certificate.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,7 +15,7 @@ use super::settings::Settings;
 /// gRPC checks the host name, and cannot check a list of them. So all nodes share a name that an operator can put into DNS.
 const COMMON_HOST: &str = "minimq";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// A certificate begins this long before it is issued, and is renewed after this time. So clocks may differ by as much.
+/// A certificate is backdated by this time, which is the tolerated clock skew, and is renewed at this age.
 const MARGIN: Duration = DAY;
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,8 +47,9 @@ impl<'s> Certificate<'s> {
             Readers::Owner,
         )?;
         replace_file(&folder.authorities(), &key.authorities(), Readers::All)?;
-        match certificate.issue(&key.used, certificate.issued) {
-            // The node has to run to free its disk. It uses its last certificate, whose renewal is due at once.
+        match certificate.issue(&key.active, certificate.issued) {
+            // Start with the previous certificate, and renew it as soon as possible: the node has to run to free disk
+            // space.
             Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
                 certificate.issued = UNIX_EPOCH;
             }
@@ -56,11 +58,12 @@ impl<'s> Certificate<'s> {
         Ok(certificate)
     }
 
-    /// The roles read the file again when it has changed. It holds the private key too, so that both change in one step.
+    /// Issues a certificate and writes its file, which the servers reload when it changes. The file includes the
+    /// private key, so that both change atomically.
     fn issue(&self, authority: &Generation, now: SystemTime) -> Result<(), KeyError> {
-        let place = &self.settings.place;
+        let topology = &self.settings.topology;
         let names = [
-            &place.own().host,
+            &topology.local_peer().host,
             self.settings.advertised_host(),
             COMMON_HOST,
             "localhost",
@@ -99,7 +102,7 @@ impl<'s> Certificate<'s> {
         )?)
     }
 
-    /// Renews it each day, and when the clock is set by more than that.
+    /// Renews the certificate daily, and when the clock jumps by more than a day.
     pub(super) async fn keep_valid(&mut self) -> Infallible {
         let Some(key) = &self.settings.key else {
             return std::future::pending().await;
@@ -114,10 +117,10 @@ impl<'s> Certificate<'s> {
             if age < MARGIN {
                 continue;
             }
-            let renewal = self.issue(&key.used, now);
+            let renewal = self.issue(&key.active, now);
             match &renewal {
                 Ok(()) => self.issued = now,
-                // The health of each role reports a certificate that has expired.
+                // Log only the first failure. Each server's health check reports an expired certificate.
                 Err(error) if !has_failed => {
                     tracing::error!("this node's certificate cannot be renewed: {error}")
                 }

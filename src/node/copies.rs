@@ -1,7 +1,8 @@
-//! Brings the number of copies to a majority of `--peers` after that list has changed.
+//! Adjusts how many replicas must store a message before it is acknowledged (`minInSyncReplicas`, here *copies*) after
+//! the `--peers` of `minimq node` have changed. The target is a majority of that list.
 //!
-//! The number rises when enough members are in sync. It falls when an administrator has removed the members that the list leaves out,
-//! because a shorter list alone may be a mistake.
+//! The number rises when enough brokers are in sync. It falls only after an administrator has removed the brokers that
+//! the list leaves out, because a shorter list alone may be a mistake.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -14,16 +15,16 @@ use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use super::roles::Roles;
 use super::settings::Settings;
 
-/// The node's readiness is not updated meanwhile.
+/// Kept short, because the node's readiness is not updated during the query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) struct Copies<'s> {
+pub(super) struct CopiesAdjuster<'s> {
     settings: &'s Settings<'s>,
     /// Exists only while the set shrinks.
     client: Option<Client>,
 }
 
-impl<'s> Copies<'s> {
+impl<'s> CopiesAdjuster<'s> {
     pub(super) fn new(settings: &'s Settings<'s>) -> Self {
         Self {
             settings,
@@ -31,13 +32,13 @@ impl<'s> Copies<'s> {
         }
     }
 
-    /// Changes the number if that is due. An error needs an operator. May be cancelled.
+    /// Changes the number of copies if that is due. An error needs an operator's attention. Cancel safe.
     pub(super) async fn adjust(
         &mut self,
         roles: &Roles<'_>,
         member: &Membership,
     ) -> Result<(), Problem> {
-        let (folder, majority) = (&self.settings.folder, self.settings.place.majority());
+        let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
         match folder.copies().cmp(&majority) {
             Ordering::Less if member.in_sync >= majority => {}
             Ordering::Greater if member.has_role => self.check_removals().await?,
@@ -52,9 +53,9 @@ impl<'s> Copies<'s> {
     }
 
     async fn check_removals(&mut self) -> Result<(), Problem> {
-        let (set, copies) = (&self.settings.place.set, self.settings.folder.copies());
+        let (set, copies) = (&self.settings.topology.set, self.settings.folder.copies());
         let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;
-        let listed = self.settings.place.peers.len() as i64;
+        let listed = self.settings.topology.peers.len() as i64;
         let cause = match members.ok().flatten() {
             Some(ids) => match ids.into_iter().filter(|id| *id >= listed).min() {
                 None => return Ok(()),
@@ -76,17 +77,17 @@ impl<'s> Copies<'s> {
 
     /// The set's `brokerId`s. Only the leading name server answers, so they are never outdated.
     async fn member_ids(&mut self) -> Option<Vec<i64>> {
-        let place = &self.settings.place;
+        let topology = &self.settings.topology;
         if self.client.is_none() {
             self.client = super::setup::connect(self.settings).await.ok();
         }
         let admin = &self.client.as_ref()?.admin();
-        let names = std::slice::from_ref(&place.set);
-        let calls = place.name_servers().iter().map(|server| {
+        let names = std::slice::from_ref(&topology.set);
+        let calls = topology.name_servers().iter().map(|server| {
             Box::pin(async move { admin.in_sync_sets(&server.address(), names).await })
         });
         let (sets, _) = select_ok(calls).await.ok()?;
-        let set = sets.replicas_info_table.get(&place.set)?;
+        let set = sets.replicas_info_table.get(&topology.set)?;
         let members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
         Some(members.map(|member| member.broker_id).collect())
     }

@@ -1,4 +1,4 @@
-//! Writes the small files of a node and its key.
+//! Atomic, durable writes of the small files of `minimq node`, such as the cluster's key file and certificates.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -25,8 +25,10 @@ pub(super) enum Readers {
     All,
 }
 
-/// Replaces a file in one step. `minimq_common::atomic_file` would keep an old secret in its backup, and give a new secret the
-/// readers of the old file. On a full disk, a file that has this text already stays as it is.
+/// Replaces a file atomically. A full disk is not an error if the file already has this text.
+///
+/// `minimq_common::atomic_file` is unsuitable for secrets: it keeps the old content in a backup, and gives the new file
+/// the old permissions.
 pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), WriteError> {
     let write = || {
         let mut name = path.as_os_str().to_owned();

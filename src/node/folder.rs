@@ -1,5 +1,5 @@
-//! A node's data folder. It is laid out as that of `minimq`, which can therefore become the first node, and remembers its node in
-//! `node.properties`.
+//! The data folder of `minimq node`. It has the same layout as that of a plain `minimq`, which can therefore be turned
+//! into a cluster's first node. `node.properties` records which node owns the folder.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -11,19 +11,20 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::files::{Readers, replace_file};
 use super::options::Options;
-use super::peers::Place;
+use super::peers::NodeTopology;
 use crate::data::{ARCHIVE_FOLDER, DataFolder};
 use crate::name_servers;
 
-const FILE: &str = "node.properties";
-/// Each store has it.
+const NODE_FILE: &str = "node.properties";
+/// The subfolder by which a broker's store is recognized.
 const LOG_FOLDER: &str = "commitlog";
-const HEAD: &str =
+const FILE_HEADER: &str =
     "# Written by minimq node: whose folder this is, and on how many disks a message must be.\n";
 
-/// `minimq` would take messages into the store without the other members, and without its users.
+/// Keeps a plain `minimq` from opening a node's folder, where it would accept messages without replication or access
+/// control.
 pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
-    match folder.join(FILE).exists() {
+    match folder.join(NODE_FILE).exists() {
         true => Err(format!(
             "{} belongs to a node: start it with `minimq node`, or choose another folder with --data",
             folder.display()
@@ -32,18 +33,19 @@ pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
     }
 }
 
-/// The content of [`FILE`].
+/// The content of `node.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Record {
+struct NodeRecord {
     set: String,
+    /// The node's index in `--peers`.
     slot: usize,
     /// `minInSyncReplicas`. See [`super::copies`].
     copies: usize,
 }
 
-impl Record {
+impl NodeRecord {
     fn read(folder: &Path) -> Result<Option<Self>, String> {
-        let path = folder.join(FILE);
+        let path = folder.join(NODE_FILE);
         let record = match std::fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read
@@ -78,32 +80,34 @@ impl Record {
     }
 
     fn write(&self, folder: &Path) -> Result<(), String> {
-        let mut text = HEAD.to_owned();
+        let mut text = FILE_HEADER.to_owned();
         append_pair(&mut text, "brokerName", &self.set);
         append_pair(&mut text, "slot", &self.slot.to_string());
         append_pair(&mut text, "copies", &self.copies.to_string());
-        replace_file(&folder.join(FILE), &text, Readers::All).map_err(|error| error.to_string())
+        replace_file(&folder.join(NODE_FILE), &text, Readers::All)
+            .map_err(|error| error.to_string())
     }
 
-    /// Refuses a list by which the folder would be another node's, or which has no majority of the earlier list.
-    fn check(&self, folder: &Path, place: &Place) -> Result<(), String> {
+    /// Refuses options that would give the folder to a different node, or that list fewer peers than the required
+    /// number of copies.
+    fn check(&self, folder: &Path, topology: &NodeTopology) -> Result<(), String> {
         let folder = folder.display();
-        if self.set != place.set {
+        if self.set != topology.set {
             return Err(format!(
                 "{folder} belongs to the broker set {}, but these options make this node a member of {}: give it its earlier --peers and --join, or \
                  an empty folder. If the first machine of its set has a new name, add --set brokerName={0} on all of them",
-                self.set, place.set
+                self.set, topology.set
             ));
         }
-        if self.slot != place.slot {
+        if self.slot != topology.slot {
             return Err(format!(
                 "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end. \
                  If the list is unchanged, check which names DNS and /etc/hosts give this machine. If this node has never been ready, remove the folder instead",
                 self.slot + 1,
-                place.slot + 1
+                topology.slot + 1
             ));
         }
-        if self.copies > place.peers.len() {
+        if self.copies > topology.peers.len() {
             return Err(format!(
                 "{folder} belongs to a set that keeps {} copies of each message, and this --peers is too short for that: list all machines, even \
                  those that are down. To shrink the set, see \"Shrink\" in docs/reference/nodes.md. If the folder has no messages yet, remove it",
@@ -122,36 +126,36 @@ pub(super) struct NodeFolder {
 }
 
 impl NodeFolder {
-    pub(super) fn open(options: &Options, place: &Place) -> Result<Self, String> {
-        if place.set.is_empty() || place.set.starts_with('.') || place.set.contains('/') {
+    pub(super) fn open(options: &Options, topology: &NodeTopology) -> Result<Self, String> {
+        if topology.set.is_empty() || topology.set.starts_with('.') || topology.set.contains('/') {
             return Err(format!(
                 "brokerName={} cannot name a folder: choose a name such as broker-b",
-                place.set
+                topology.set
             ));
         }
         if options.data.join(LOG_FOLDER).exists() {
             let data = options.data.display();
             return Err(format!(
                 "{data} is the store of a broker, and a node keeps that one level down: move its content to {data}/{}",
-                place.set
+                topology.set
             ));
         }
-        let path = DataFolder::claim_for_node(&options.data, &place.set)
+        let path = DataFolder::claim_for_node(&options.data, &topology.set)
             .map_err(|error| error.to_string())?;
-        let stored = Record::read(&path)?;
+        let stored = NodeRecord::read(&path)?;
         let is_new = stored.is_none();
         let record = match stored {
             Some(stored) => stored,
-            None => first_record(&path, place)?,
+            None => first_record(&path, topology)?,
         };
-        record.check(&path, place)?;
+        record.check(&path, topology)?;
         let folder = Self {
             path,
             set: record.set.clone(),
             slot: record.slot,
             copies: Cell::new(record.copies),
         };
-        if place.peers.len() > 1
+        if topology.peers.len() > 1
             && options.setting("archiveLocation").is_none()
             && let Some(archive) = folder.local_archive()
         {
@@ -168,7 +172,8 @@ impl NodeFolder {
         if is_new {
             record.write(&folder.path)?;
         }
-        // A member that has led or joined its set takes a missing file for lost users, and the first user comes only later.
+        // Create an empty user file. The first user is added only later, and a broker that has been part of its set
+        // treats a missing file as lost users.
         let users = folder.users().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()
@@ -218,7 +223,7 @@ impl NodeFolder {
     }
 
     pub(super) fn set_copies(&self, copies: usize) -> Result<(), String> {
-        Record {
+        NodeRecord {
             set: self.set.clone(),
             slot: self.slot,
             copies,
@@ -229,8 +234,8 @@ impl NodeFolder {
     }
 }
 
-/// For a folder that is empty, comes from `minimq`, or has a restored store.
-fn first_record(folder: &Path, place: &Place) -> Result<Record, String> {
+/// Builds the record for a folder that has none: it is empty, comes from a plain `minimq`, or has a restored store.
+fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, String> {
     let entries = std::fs::read_dir(folder)
         .map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
     let is_store = |name: &String| folder.join(name).join(LOG_FOLDER).exists();
@@ -238,26 +243,27 @@ fn first_record(folder: &Path, place: &Place) -> Result<Record, String> {
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     let stores: Vec<String> = names.filter(is_store).collect();
-    if stores.iter().any(|store| *store != place.set) || name_servers::raft_members(folder) > 1 {
+    if stores.iter().any(|store| *store != topology.set) || name_servers::raft_members(folder) > 1 {
         return Err(format!(
             "{} has the files of other servers than one member of {}. Only the folder of a plain `minimq` can become a node: start with an empty \
              folder, and restore a backup into it",
             folder.display(),
-            place.set
+            topology.set
         ));
     }
     let has_messages = !stores.is_empty();
-    if has_messages && place.slot != 0 {
+    if has_messages && topology.slot != 0 {
         return Err(format!(
             "{} has messages, so this machine must be the first one in --peers: change the order on all machines, or choose an empty folder with --data",
             folder.display()
         ));
     }
-    Ok(Record {
-        set: place.set.clone(),
-        slot: place.slot,
-        // The store goes on taking messages while the others copy it.
-        copies: if has_messages { 1 } else { place.majority() },
+    Ok(NodeRecord {
+        set: topology.set.clone(),
+        slot: topology.slot,
+        // An existing store needs only one copy at first, so that it accepts messages while the other nodes replicate
+        // it.
+        copies: if has_messages { 1 } else { topology.majority() },
     })
 }
 

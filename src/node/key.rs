@@ -1,4 +1,5 @@
-//! The cluster's key: a certificate authority (CA), the secret with which servers sign, and the first administrator's password.
+//! Creates, reads and rotates the key file that all nodes of a cluster share (`minimq node key`). It holds a
+//! certificate authority (CA), the secret with which servers sign requests, and the first administrator's password.
 //!
 //! The file is in the format of properties. During a rotation it has two generations of CA and secret: servers accept both, and use one.
 
@@ -21,7 +22,7 @@ use super::files::{Readers, WriteError, replace_file};
 pub(super) const ADMIN: &str = "admin";
 const VERSION: &str = "1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
-const HEAD: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes and in a safe place.\n";
+const FILE_HEADER: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes and in a safe place.\n";
 
 /// The steps of a rotation, in their order. After each one, copy the file to all machines, and restart the nodes one by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -66,7 +67,7 @@ impl Generation {
     fn new() -> Result<Self, KeyError> {
         let (id, private_key) = (random_hex::<4>()?, KeyPair::generate()?);
         Ok(Self {
-            certificate: authority(&id).self_signed(&private_key)?.pem(),
+            certificate: ca_params(&id).self_signed(&private_key)?.pem(),
             secret: random_hex::<24>()?,
             id,
             private_key,
@@ -83,21 +84,21 @@ impl Generation {
     }
 
     pub(super) fn issuer(&self) -> Issuer<'_, &KeyPair> {
-        Issuer::new(authority(&self.id), &self.private_key)
+        Issuer::new(ca_params(&self.id), &self.private_key)
     }
 
-    fn read(file: &PropertiesFile, place: &str) -> Result<Self, String> {
-        let value = |name: &str| required(file, &format!("{place}.{name}"));
+    fn read(file: &PropertiesFile, prefix: &str) -> Result<Self, String> {
+        let value = |name: &str| required(file, &format!("{prefix}.{name}"));
         Ok(Self {
             id: value("id")?,
             secret: value("secret")?,
             certificate: value("certificate")? + "\n",
             private_key: KeyPair::from_pem(&value("privateKey")?)
-                .map_err(|error| format!("{place}.privateKey: {error}"))?,
+                .map_err(|error| format!("{prefix}.privateKey: {error}"))?,
         })
     }
 
-    fn write(&self, text: &mut String, place: &str) {
+    fn write(&self, text: &mut String, prefix: &str) {
         let private_key = self.private_key.serialize_pem();
         for (name, value) in [
             ("id", &self.id),
@@ -105,12 +106,12 @@ impl Generation {
             ("certificate", &self.certificate),
             ("privateKey", &private_key),
         ] {
-            append_pair(text, &format!("{place}.{name}"), value.trim());
+            append_pair(text, &format!("{prefix}.{name}"), value.trim());
         }
     }
 }
 
-fn authority(id: &str) -> CertificateParams {
+fn ca_params(id: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params
         .distinguished_name
@@ -147,14 +148,14 @@ enum Rotation {
 
 /// The content of a key's file.
 pub(super) struct ClusterKey {
-    /// It counts only when a cluster gets its first user.
+    /// Used only when the cluster creates its first user.
     pub(super) admin_password: String,
-    pub(super) used: Generation,
+    pub(super) active: Generation,
     rotation: Rotation,
 }
 
 impl ClusterKey {
-    /// Also warns if other users of this machine can read the file.
+    /// Reads the key, and warns if the file is world-readable.
     pub(super) fn read_for_node(path: &Path) -> Result<Self, KeyError> {
         let key = Self::read(path)?;
         if std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
@@ -189,10 +190,10 @@ impl ClusterKey {
                 "it has version {version}, which needs a later release"
             ));
         }
-        let has = |place: &str| file.entries().any(|entry| entry.key.starts_with(place));
+        let has = |prefix: &str| file.entries().any(|entry| entry.key.starts_with(prefix));
         let key = Self {
             admin_password: required(&file, "adminPassword")?,
-            used: Generation::read(&file, "used")?,
+            active: Generation::read(&file, "used")?,
             rotation: if has("next.") {
                 Rotation::Next(Generation::read(&file, "next")?)
             } else if has("previous.") {
@@ -211,7 +212,7 @@ impl ClusterKey {
         let mut text = String::new();
         append_pair(&mut text, "version", VERSION);
         append_pair(&mut text, "adminPassword", &self.admin_password);
-        self.used.write(&mut text, "used");
+        self.active.write(&mut text, "used");
         match &self.rotation {
             Rotation::None => {}
             Rotation::Next(next) => next.write(&mut text, "next"),
@@ -222,7 +223,7 @@ impl ClusterKey {
 
     fn to_text(&self) -> String {
         let lines = self.lines();
-        format!("{HEAD}{lines}checksum={}\n", checksum(&lines))
+        format!("{FILE_HEADER}{lines}checksum={}\n", checksum(&lines))
     }
 
     /// The generations that servers accept.
@@ -231,7 +232,7 @@ impl ClusterKey {
             Rotation::None => None,
             Rotation::Next(other) | Rotation::Previous(other) => Some(other),
         };
-        std::iter::once(&self.used).chain(other)
+        std::iter::once(&self.active).chain(other)
     }
 
     /// The certificates of the accepted CAs, in PEM.
@@ -242,7 +243,7 @@ impl ClusterKey {
     }
 }
 
-/// A key that was cut short or edited would show only as refusals between nodes.
+/// Detects a truncated or edited key file, which would otherwise show only as nodes refusing each other.
 fn checksum(lines: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, lines.as_bytes());
     hex::encode(&digest.as_ref()[..8]).to_ascii_lowercase()
@@ -258,8 +259,8 @@ pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
 }
 
-/// The operator's file may have the only copy of a running cluster's password. With that password in a new key, the file fits both that
-/// cluster and a new one.
+/// The administrator's password for a new key: the one in `admin_file` if that exists, or else a random one. The file
+/// may hold the only copy of a running cluster's password, and this way stays valid for both clusters.
 fn first_password(admin_file: &Path) -> Result<String, KeyError> {
     if !admin_file.exists() {
         return Ok(random_hex::<16>()?);
@@ -282,7 +283,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
         Err(KeyError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => {
             let key = ClusterKey {
                 admin_password: first_password(&admin)?,
-                used: Generation::new()?,
+                active: Generation::new()?,
                 rotation: Rotation::None,
             };
             replace_file(path, &key.to_text(), Readers::Owner)?;
@@ -320,7 +321,7 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
     const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is ready.";
     let ClusterKey {
         admin_password,
-        used,
+        active,
         rotation,
     } = ClusterKey::read(path)?;
     let authorities = authorities_file(path);
@@ -330,17 +331,17 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
             next,
         })
     };
-    let (used, rotation, afterwards) = match (step, rotation) {
+    let (active, rotation, afterwards) = match (step, rotation) {
         (RotationStep::Accept, Rotation::None) => {
             let afterwards = format!(
                 "Give {} to all clients, because it has both CAs now. Then go on with `--rotate use`.",
                 authorities.display()
             );
-            (used, Rotation::Next(Generation::new()?), afterwards)
+            (active, Rotation::Next(Generation::new()?), afterwards)
         }
         (RotationStep::Use, Rotation::Next(next)) => (
             next,
-            Rotation::Previous(used),
+            Rotation::Previous(active),
             "Then go on with `--rotate drop`.".to_owned(),
         ),
         (RotationStep::Drop, Rotation::Previous(_)) => {
@@ -348,7 +349,7 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
                 "The old key is void then. Give {} to all clients, so that they stop trusting it.",
                 authorities.display()
             );
-            (used, Rotation::None, afterwards)
+            (active, Rotation::None, afterwards)
         }
         (_, Rotation::None) => return wrong_step("accept"),
         (_, Rotation::Next(_)) => return wrong_step("use"),
@@ -356,7 +357,7 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
     };
     let key = ClusterKey {
         admin_password,
-        used,
+        active,
         rotation,
     };
     replace_file(path, &key.to_text(), Readers::Owner)?;

@@ -1,28 +1,29 @@
-//! `minimq node`: one machine's share of a safe cluster, in one process. All settings follow from the list of machines and one key.
+//! `minimq node`: runs one machine's servers of a production cluster in one process. These *roles* are a name server, a
+//! broker, a filter server and a proxy. All settings are derived from the list of machines and one shared key file.
 //!
 //! | module | what |
 //! |---|---|
 //! | `options` | the command line |
 //! | `peers` | the list of machines, and this one's slot in it |
 //! | `key`, `certificate` | the cluster's key, and the files that a node derives from it |
-//! | `folder`, `files` | what the data folder remembers of its node, and how that is written |
-//! | `settings` | the keys of the roles |
+//! | `folder`, `files` | the data folder, and atomic writes to it |
+//! | `settings` | the configuration of the roles |
 //! | `roles` | starts, restarts and stops the roles |
-//! | `setup` | the catalog, the first user and `--apply` |
-//! | `copies` | how many copies a set keeps while it grows or shrinks |
-//! | `progress`, `slow_start` | whether it is ready |
-//! | `greetings` | what is wrong between this node and the others |
+//! | `setup` | creates the catalog of settings and the first user; runs `--apply` |
+//! | `copies` | adjusts `minInSyncReplicas` when machines are added or removed |
+//! | `readiness`, `slow_start` | whether the node is ready |
+//! | `peer_checks` | diagnoses mismatches with the other nodes |
 //! | `welcome` | what it prints when it is ready |
 
 mod certificate;
 mod copies;
 mod files;
 mod folder;
-mod greetings;
 mod key;
 mod options;
+mod peer_checks;
 mod peers;
-mod progress;
+mod readiness;
 mod roles;
 mod settings;
 mod setup;
@@ -37,16 +38,16 @@ use minimq_common::{logging, program, ready};
 use certificate::Certificate;
 use folder::NodeFolder;
 pub(crate) use folder::refuse_folder_of_node;
-use greetings::Greetings;
 use key::ClusterKey;
 pub(crate) use options::NodeCommand;
 use options::{NodeAction, Options};
-use peers::Place;
-use progress::Progress;
+use peer_checks::PeerChecker;
+use peers::NodeTopology;
+use readiness::ReadinessMonitor;
 use roles::Roles;
 use settings::Settings;
 
-/// Runs a node until it gets a signal, or works on a key.
+/// Runs a node until it gets a signal, or creates or rotates a key file.
 pub(crate) fn run(command: &NodeCommand) -> Result<(), String> {
     if let Some(NodeAction::Key { file, rotate }) = &command.action {
         let done = match rotate {
@@ -66,7 +67,7 @@ pub(crate) fn run(command: &NodeCommand) -> Result<(), String> {
 }
 
 async fn serve(options: &Options) -> Result<(), String> {
-    let begun = Instant::now();
+    let started = Instant::now();
     options.check()?;
     let key = options
         .key
@@ -78,16 +79,16 @@ async fn serve(options: &Options) -> Result<(), String> {
     shutdown
         .on_signals()
         .map_err(|error| format!("cannot listen for signals: {error}"))?;
-    let place = tokio::select! {
-        place = Place::find(options) => place?,
+    let topology = tokio::select! {
+        topology = NodeTopology::find(options) => topology?,
         _ = shutdown.requested() => return Ok(()),
     };
-    roles::check_ports(options, &place)?;
-    let starting = slow_start::Starting::watch(&options.data);
-    let folder = NodeFolder::open(options, &place)?;
+    roles::check_ports(options, &topology)?;
+    let starting = slow_start::SlowStartGuard::watch(&options.data);
+    let folder = NodeFolder::open(options, &topology)?;
     let settings = Settings {
         options,
-        place,
+        topology,
         folder,
         key,
     };
@@ -98,14 +99,14 @@ async fn serve(options: &Options) -> Result<(), String> {
     program::warn_and_raise_limits(&config);
 
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
-    let greetings = Greetings::new(&settings)?;
+    let peer_checker = PeerChecker::new(&settings)?;
     let mut roles = Roles::start(&settings, config).await?;
     drop(starting);
     welcome::announce_start(&settings);
-    let mut progress = Progress::new(&settings, begun);
+    let mut readiness = ReadinessMonitor::new(&settings, started);
     let served = tokio::select! {
-        served = keep_running(&mut roles, &mut progress, &shutdown) => served,
-        never = greetings.watch() => match never {},
+        served = keep_running(&mut roles, &mut readiness, &shutdown) => served,
+        never = peer_checker.watch() => match never {},
         never = certificate.keep_valid() => match never {},
     };
     ready::announce("stopping");
@@ -116,14 +117,14 @@ async fn serve(options: &Options) -> Result<(), String> {
 /// Restarts the roles that ask for it, until a signal comes or the node cannot go on.
 async fn keep_running(
     roles: &mut Roles<'_>,
-    progress: &mut Progress<'_>,
+    readiness: &mut ReadinessMonitor<'_>,
     shutdown: &Shutdown,
 ) -> Result<(), String> {
     loop {
         let restart = tokio::select! {
             _ = shutdown.requested() => return Ok(()),
-            never = progress.follow(roles) => match never {},
-            restart = roles.wanted_restart() => restart?,
+            never = readiness.run(roles) => match never {},
+            restart = roles.next_restart_request() => restart?,
         };
         roles.restart(restart).await?;
     }

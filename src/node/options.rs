@@ -10,7 +10,7 @@ use minimq_common::internal::AccessAddress;
 use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;
-use super::peers::{HIGHEST_PORT, PeerList};
+use super::peers::{MAX_PORT, PeerList};
 use crate::filter_servers;
 use crate::key_values::key_and_value;
 
@@ -63,7 +63,7 @@ pub(super) struct Options {
     pub(super) host: Option<IpAddr>,
     /// Port of the name server, also at each peer that has no port in the list. The other roles use ports up to 19 above it. Default: 9876,
     /// with 10909 to 10920 for broker and filter server, and 8081 for the proxy.
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(HIGHEST_PORT)))]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT)))]
     pub(super) port: Option<u16>,
     /// Cluster file with topics, groups, filters and users. It is applied before the node is ready.
     #[arg(long, value_name = "FILE")]
@@ -99,7 +99,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Refuses what is wrong on any machine, before the node waits or writes anything.
+    /// Validates the options that do not depend on this machine, before the node waits or writes anything.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.key.is_none() && !self.insecure {
             return Err(
@@ -160,7 +160,8 @@ impl Options {
     }
 }
 
-/// What to do instead of setting a key on which the node's other roles, or its peers, rely.
+/// If the node derives this broker key itself, returns advice on what to use instead. Its other servers or its peers
+/// rely on the derived value.
 pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     Some(match key {
         "namesrvAddr" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {
@@ -191,9 +192,10 @@ pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     })
 }
 
-/// A node takes no security keys from the environment. With `--insecure` it must not seem to be closed.
+/// Refuses environment variables that ask for security. A node ignores them, and with `--insecure` must not appear to
+/// be protected.
 fn refuse_security_variables(set: &[String]) -> Result<(), String> {
-    for (key, closed) in [
+    for (key, secure_value) in [
         ("aclEnable", "true"),
         ("authenticationEnabled", "true"),
         ("authorizationEnabled", "true"),
@@ -202,9 +204,9 @@ fn refuse_security_variables(set: &[String]) -> Result<(), String> {
         ("tls.server.authClient", "true"),
     ] {
         let name = minimq_common::config::environment_name(key);
-        let pair = format!("{key}={closed}");
+        let pair = format!("{key}={secure_value}");
         let is_asked =
-            std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(closed));
+            std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(secure_value));
         if is_asked && !set.contains(&pair) {
             return Err(format!(
                 "{name} has no effect on this program: add --set {pair}"

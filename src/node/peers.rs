@@ -1,4 +1,5 @@
-//! The machines of `--peers`, and which of them this one is.
+//! Parses `--peers` of `minimq node`, the machines of one broker set (a master and its slaves), and finds this
+//! machine's index in the list, its *slot*.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -14,12 +15,12 @@ use super::options::Options;
 use crate::defaults::broker_name;
 use crate::ports::Ports;
 
-/// The ports of the other roles follow the name server's.
-pub(super) const HIGHEST_PORT: u16 = u16::MAX - 19;
-const USUAL_PORT: u16 = 9876;
+/// Leaves room for the node's other ports, which are up to 19 above the name server's.
+pub(super) const MAX_PORT: u16 = u16::MAX - 19;
+const DEFAULT_PORT: u16 = 9876;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A list as it was typed. With blanks in it, the shell makes it several.
+/// One argument of `--peers` or `--join`. The shell splits a list with spaces into several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PeerList(Vec<ListedPeer>);
 
@@ -51,7 +52,7 @@ impl FromStr for ListedPeer {
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "`{text}` is no HOST or HOST:PORT with a port up to {HIGHEST_PORT}. Separate the machines by commas"
+                "`{text}` is no HOST or HOST:PORT with a port up to {MAX_PORT}. Separate the machines by commas"
             )
         };
         let (host, port) = match text.rsplit_once(':') {
@@ -59,7 +60,7 @@ impl FromStr for ListedPeer {
                 let port = port
                     .parse()
                     .ok()
-                    .filter(|port| (1..=HIGHEST_PORT).contains(port));
+                    .filter(|port| (1..=MAX_PORT).contains(port));
                 (host, Some(port.ok_or_else(wrong)?))
             }
             _ => (text, None),
@@ -87,7 +88,7 @@ impl FromStr for ListedPeer {
 fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String> {
     let peer = |listed: &ListedPeer| Peer {
         host: listed.host.clone(),
-        port: listed.port.or(port).unwrap_or(USUAL_PORT),
+        port: listed.port.or(port).unwrap_or(DEFAULT_PORT),
     };
     let peers = Vec::from_iter(lists.iter().flat_map(|list| &list.0).map(peer));
     match peers.len() {
@@ -98,7 +99,7 @@ fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String
     }
 }
 
-/// A node, by the address of its name server. It has that port even if it runs none.
+/// A node, identified by the address of its name server, even if it runs none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) host: String,
@@ -117,9 +118,9 @@ impl Peer {
         }
     }
 
-    /// As a user would write it in the list.
+    /// The peer as a user would write it in the list.
     pub(super) fn name(&self) -> String {
-        if self.port == USUAL_PORT {
+        if self.port == DEFAULT_PORT {
             self.host.clone()
         } else {
             self.address()
@@ -127,7 +128,7 @@ impl Peer {
     }
 
     pub(super) fn ports(&self) -> Ports {
-        if self.port == USUAL_PORT {
+        if self.port == DEFAULT_PORT {
             Ports::Usual
         } else {
             Ports::From(self.port)
@@ -140,12 +141,12 @@ pub(super) fn names<'p>(peers: impl IntoIterator<Item = &'p Peer>) -> String {
     Vec::from_iter(peers.into_iter().map(Peer::name)).join(", ")
 }
 
-/// Where this node stands in its cluster.
+/// This node's position in its cluster.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct NodeTopology {
     /// The members of its broker set.
     pub(super) peers: Vec<Peer>,
-    /// Its position among them. That is its `brokerId`, and the id of its name server.
+    /// The node's index in `peers`, which is also its `brokerId` and the id of its name server.
     pub(super) slot: usize,
     /// The nodes of the first set, if this one belongs to another.
     joined: Option<Vec<Peer>>,
@@ -153,12 +154,12 @@ pub(super) struct Place {
     pub(super) set: String,
     /// The address on which it listens.
     pub(super) listen: IpAddr,
-    /// What the names in both lists stood for at the start.
+    /// The addresses to which `--peers` and `--join` resolved at startup.
     pub(super) known_addresses: Vec<IpAddr>,
 }
 
-impl Place {
-    /// Waits while DNS may have yet to learn the address of this machine, as that of a new pod.
+impl NodeTopology {
+    /// Finds this machine in `--peers`. Retries while DNS may not have its address yet, as for a new pod.
     pub(super) async fn find(options: &Options) -> Result<Self, String> {
         let peers = with_ports(&options.peers, options.port)?;
         let joined =
@@ -178,9 +179,9 @@ impl Place {
         let mut announced = String::new();
         let (slot, addresses) = loop {
             let addresses = join_all(listed.iter().map(|address| look_up(address))).await;
-            match own_slot(options, &peers, &addresses) {
+            match local_slot(options, &peers, &addresses) {
                 Ok(slot) => break (slot, addresses),
-                Err(NoSlot::Mistake(reason)) => return Err(reason),
+                Err(NoSlot::Misconfigured(reason)) => return Err(reason),
                 Err(NoSlot::AwaitsDns(reason)) if reason == announced => {}
                 Err(NoSlot::AwaitsDns(reason)) => {
                     ready::announce(&reason);
@@ -189,22 +190,23 @@ impl Place {
             }
             tokio::time::sleep(LOOKUP_INTERVAL).await;
         };
-        let own = own_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let local_ip =
+            local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
         // Debian maps a machine's own name to loopback, so that alone does not show that the cluster is on one machine.
         let is_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
         let is_named_loopback = !is_machine_name(&peers[slot].host);
-        let outward = match own.is_loopback() && !is_named_loopback {
+        let outward = match local_ip.is_loopback() && !is_named_loopback {
             true => own_ip_towards(&listed).await,
-            false => own,
+            false => local_ip,
         };
         let listen = match outward {
-            _ if is_on_loopback && is_named_loopback => own,
+            _ if is_on_loopback && is_named_loopback => local_ip,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        if own.is_loopback() && is_named_loopback && !is_on_loopback {
+        if local_ip.is_loopback() && is_named_loopback && !is_on_loopback {
             return Err(format!(
                 "other machines cannot reach this one as {}: put its name or its address in --peers",
                 peers[slot].name()
@@ -230,7 +232,7 @@ impl Place {
         })
     }
 
-    pub(super) fn own(&self) -> &Peer {
+    pub(super) fn local_peer(&self) -> &Peer {
         &self.peers[self.slot]
     }
 
@@ -243,7 +245,7 @@ impl Place {
         self.joined.as_ref().unwrap_or(&self.peers)
     }
 
-    /// As clients take them.
+    /// The name servers' addresses, separated by `;`.
     pub(super) fn name_server_list(&self) -> String {
         Vec::from_iter(self.name_servers().iter().map(Peer::address)).join(";")
     }
@@ -254,34 +256,38 @@ impl Place {
 }
 
 /// The first of these addresses that this machine has, and that `--host` allows. IPv4 comes first.
-fn own_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
+fn local_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
     let is_allowed = |ip: &IpAddr| {
         options
             .host
             .is_none_or(|host| host.is_unspecified() || host == *ip)
     };
-    let own = addresses
+    let local = addresses
         .iter()
         .copied()
         .filter(is_allowed)
         .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok());
-    own.min_by_key(IpAddr::is_ipv6)
+    local.min_by_key(IpAddr::is_ipv6)
 }
 
 /// Why a node does not find itself in the list. Each has a message for the operator.
 enum NoSlot {
     /// The address of a name may be missing or stale.
     AwaitsDns(String),
-    Mistake(String),
+    Misconfigured(String),
 }
 
-fn own_slot(options: &Options, peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Result<usize, NoSlot> {
+fn local_slot(
+    options: &Options,
+    peers: &[Peer],
+    addresses: &[Vec<IpAddr>],
+) -> Result<usize, NoSlot> {
     let all = Vec::from_iter(0..peers.len());
     let candidates = || {
         (0..peers.len()).filter(|slot| options.port.is_none_or(|port| port == peers[*slot].port))
     };
-    let own = Vec::from_iter(
-        candidates().filter(|slot| own_address(options, &addresses[*slot]).is_some()),
+    let local_slots = Vec::from_iter(
+        candidates().filter(|slot| local_address(options, &addresses[*slot]).is_some()),
     );
     let has_name = |slot: usize| is_machine_name(&peers[slot].host);
     let is_on_loopback = |slot: usize| addresses[slot].iter().any(IpAddr::is_loopback);
@@ -303,13 +309,13 @@ fn own_slot(options: &Options, peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Res
     } else {
         ""
     };
-    Err(match own[..] {
+    Err(match local_slots[..] {
         [slot] => return Ok(slot),
         [] if let Some(host) = options.host
             && let Some(slot) =
                 candidates().find(|slot| has_name(*slot) && is_on_loopback(*slot)) =>
         {
-            NoSlot::Mistake(format!(
+            NoSlot::Misconfigured(format!(
                 "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the address {host} in \
                  /etc/hosts, or leave out --host",
                 describe(&[slot])
@@ -320,11 +326,12 @@ fn own_slot(options: &Options, peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Res
              list, DNS or /etc/hosts",
             describe(&all)
         )),
-        [] => NoSlot::Mistake(format!(
+        [] => NoSlot::Misconfigured(format!(
             "--peers does not name this machine{limits}: {}. Add it to the list of all nodes",
             describe(&all)
         )),
-        // No two nodes have one address and port, so this machine has got the address that a peer has had.
+        // Two nodes cannot share an address and port, so DNS is stale: this machine has taken over a peer's former
+        // address.
         [a, b]
             if (has_name(a) || has_name(b))
                 && peers[a].port == peers[b].port
@@ -332,13 +339,13 @@ fn own_slot(options: &Options, peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Res
         {
             NoSlot::AwaitsDns(format!(
                 "waiting until only one name in --peers is this machine: {}. DNS may be behind. If this lasts, correct the list, DNS or /etc/hosts",
-                describe(&own)
+                describe(&local_slots)
             ))
         }
-        _ => NoSlot::Mistake(format!(
+        _ => NoSlot::Misconfigured(format!(
             "{} are all on this machine ({}): say which one this node is, with --host ADDRESS or --port PORT, or correct /etc/hosts",
-            names(own.iter().map(|slot| &peers[*slot])),
-            describe(&own)
+            names(local_slots.iter().map(|slot| &peers[*slot])),
+            describe(&local_slots)
         )),
     })
 }

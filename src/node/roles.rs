@@ -1,4 +1,5 @@
-//! Starts, restarts and stops the roles of a node.
+//! Starts, restarts and stops the servers (*roles*) of a `minimq node` process: name server, broker, filter server and
+//! proxy.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -12,20 +13,24 @@ use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use tokio::sync::watch;
 
 use super::options::Options;
-use super::peers::Place;
+use super::peers::NodeTopology;
 use super::settings::{MIN_IN_SYNC, Settings};
 use crate::defaults::DRAIN_TIMEOUT;
 use crate::{filter_servers, proxy};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Names a port that is taken before any role has started or written a file.
-pub(super) fn check_ports(options: &Options, place: &Place) -> Result<(), String> {
-    let ports = place.own().ports();
+/// Checks that all ports are free, before any role starts or writes a file.
+pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<(), String> {
+    let ports = topology.local_peer().ports();
     let broker = ports.broker(0);
     let has_usual_proxy = options.has_proxy() && options.setting("grpcServerPort").is_none();
     for (role, port, is_needed) in [
-        ("name server", place.own().port, place.is_in_first_set()),
+        (
+            "name server",
+            topology.local_peer().port,
+            topology.is_in_first_set(),
+        ),
         ("broker", broker, true),
         ("broker's VIP channel", broker - 2, true),
         ("replication", broker + 1, true),
@@ -36,7 +41,7 @@ pub(super) fn check_ports(options: &Options, place: &Place) -> Result<(), String
         ),
         ("proxy", ports.proxy(), has_usual_proxy),
     ] {
-        let address = SocketAddr::new(place.listen, port);
+        let address = SocketAddr::new(topology.listen, port);
         if is_needed && let Err(error) = TcpListener::bind(address) {
             return Err(format!(
                 "cannot listen on {address} for the {role}: {error}. If no node runs here already, stop the program that has this port, or give \
@@ -60,7 +65,7 @@ pub(super) enum Restart {
     Broker,
 }
 
-/// The running roles. One is `None` if this node has none, or if its restart has failed.
+/// The running roles. A role is `None` if this node does not run it, or if its restart has failed.
 pub(super) struct Roles<'s> {
     settings: &'s Settings<'s>,
     /// The broker's keys at the node's start, from which those of the other roles follow.
@@ -100,8 +105,8 @@ impl<'s> Roles<'s> {
 
     async fn start_all(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
         let settings = self.settings;
-        let (place, keys) = (&settings.place, self.keys.clone());
-        if place.is_in_first_set() {
+        let (topology, keys) = (&settings.topology, self.keys.clone());
+        if topology.is_in_first_set() {
             self.start_name_server()?;
         }
         if settings.options.has_proxy() {
@@ -113,18 +118,18 @@ impl<'s> Roles<'s> {
         }
         self.start_broker(config).await?;
         if settings.options.filter_servers > 0 {
-            let ports = place.own().ports();
+            let ports = topology.local_peer().ports();
             let listen = (
-                SocketAddr::new(place.listen, ports.filter_server()),
+                SocketAddr::new(topology.listen, ports.filter_server()),
                 ports.filter_server_metrics(),
             );
-            let broker = settings.own_broker();
-            let own_keys = settings.filter_server(&keys);
-            let own_keys = own_keys
+            let broker = settings.local_broker_address();
+            let filter_keys = settings.filter_server(&keys);
+            let filter_keys = filter_keys
                 .iter()
                 .map(|(key, value)| (key.as_str(), value.as_str()));
             let started =
-                filter_servers::start(listen, broker, settings.advertised_host(), own_keys);
+                filter_servers::start(listen, broker, settings.advertised_host(), filter_keys);
             self.filter_server = Some(started.map_err(|error| error.to_string())?);
         }
         Ok(())
@@ -147,7 +152,8 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    /// Makes the broker wait for as many copies as the folder says, unless the operator has chosen a number.
+    /// Sets the broker's `minInSyncReplicas` to the number recorded in the data folder, unless the operator has set
+    /// that key.
     pub(super) fn apply_copies(&self) {
         if let Some(running) = self
             .broker
@@ -163,14 +169,14 @@ impl<'s> Roles<'s> {
     }
 
     /// Waits briefly until the broker knows its filter server.
-    pub(super) async fn until_filters_run(&self) {
+    pub(super) async fn wait_for_filter_server(&self) {
         if let Some(filter_server) = &self.filter_server {
             let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, filter_server.registered()).await;
         }
     }
 
-    /// Waits until a role asks for a new start. An error: the name server needs an operator.
-    pub(super) async fn wanted_restart(&self) -> Result<Restart, String> {
+    /// Waits until a role requests a restart. Fails if the name server has stopped and needs an operator.
+    pub(super) async fn next_restart_request(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
         let broker = async {
             self.broker.as_ref()?.broker.start_again.cancelled().await;
@@ -217,7 +223,8 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// A master hands over before it stops. That needs its name server's vote, and its filter server serves until then.
+    /// Stops all roles. A master first hands over to a slave, which needs the name server's vote, so that stops last.
+    /// The filter server serves until the handover is done.
     pub(super) async fn stop(mut self) -> Result<(), String> {
         self.problems
             .send_replace(not_ready("the node is stopping"));

@@ -1,4 +1,5 @@
-//! The keys of a node's roles. They follow from its options, its place, its folder and the cluster's key.
+//! Derives the configuration of the servers (*roles*) in `minimq node` from the command-line options, the node's
+//! position among its peers, its data folder and the cluster's key file.
 
 use std::net::SocketAddr;
 
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use super::folder::NodeFolder;
 use super::key::ClusterKey;
 use super::options::{Options, remedy_for_derived};
-use super::peers::{Peer, Place};
+use super::peers::{NodeTopology, Peer};
 use crate::data::LOG_FILE_SIZE;
 use crate::key_values::{Settings as Pairs, setting};
 use crate::name_servers::{self, Group, Setup};
@@ -25,7 +26,7 @@ pub(super) const MIN_IN_SYNC: &str = "minInSyncReplicas";
 
 pub(super) struct Settings<'o> {
     pub(super) options: &'o Options,
-    pub(super) place: Place,
+    pub(super) topology: NodeTopology,
     pub(super) folder: NodeFolder,
     /// `None` with `--insecure`.
     pub(super) key: Option<ClusterKey>,
@@ -36,23 +37,23 @@ impl Settings<'_> {
     pub(super) fn advertised_host(&self) -> &str {
         self.options
             .setting("brokerIP1")
-            .unwrap_or(&self.place.own().host)
+            .unwrap_or(&self.topology.local_peer().host)
     }
 
     /// The account with which this node signs.
     pub(super) fn account(&self) -> Option<Credentials> {
-        self.key.as_ref().map(|key| key.used.credentials())
+        self.key.as_ref().map(|key| key.active.credentials())
     }
 
     /// Where the other roles of this node reach its broker.
-    pub(super) fn own_broker(&self) -> SocketAddr {
+    pub(super) fn local_broker_address(&self) -> SocketAddr {
         SocketAddr::new(
-            internal_ip(self.place.listen),
-            self.place.own().ports().broker(0),
+            internal_ip(self.topology.listen),
+            self.topology.local_peer().ports().broker(0),
         )
     }
 
-    /// The keys that all roles share. Peers check no host names, so they trust only the cluster's CA.
+    /// The TLS keys that all roles share. Peers do not verify host names, so they trust only the cluster's CA.
     pub(super) fn tls(&self) -> Pairs {
         let mode = self.options.setting("tls.server.mode");
         if self.key.is_none() {
@@ -74,19 +75,19 @@ impl Settings<'_> {
     /// For the connections that the node itself opens.
     pub(super) fn client_tls(&self) -> ClientTls {
         let keys = self.tls();
-        ClientTls::of_server(|wanted| {
+        ClientTls::of_server(|name| {
             keys.iter()
-                .find(|(key, _)| key == wanted)
+                .find(|(key, _)| key == name)
                 .map(|(_, value)| value.clone())
         })
     }
 
-    /// What the operator may override.
+    /// The broker keys that the operator may override.
     fn broker_defaults(&self) -> Pairs {
-        let (place, ports) = (&self.place, self.place.own().ports());
+        let (topology, ports) = (&self.topology, self.topology.local_peer().ports());
         let machines = [own_ip()]
             .into_iter()
-            .chain(place.known_addresses.iter().copied())
+            .chain(topology.known_addresses.iter().copied())
             .map(|ip| ip.to_string());
         let proxies = Vec::from_iter(
             ["127.0.0.1".to_owned(), "::1".to_owned()]
@@ -94,11 +95,11 @@ impl Settings<'_> {
                 .chain(machines),
         );
         let mut defaults = vec![
-            setting("brokerName", &place.set),
-            setting("brokerIP1", &place.own().host),
+            setting("brokerName", &topology.set),
+            setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
             // The broker chooses its lease by this key when it starts. A set that is still growing lowers it afterwards.
-            setting(MIN_IN_SYNC, place.majority()),
+            setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),
             setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
@@ -108,8 +109,8 @@ impl Settings<'_> {
             setting("metricsExporterType", "PROM"),
             setting("metricsPromExporterPort", ports.metrics(Some(0))),
         ];
-        if place.listen.is_loopback() {
-            defaults.push(setting("metricsPromExporterHost", place.listen));
+        if topology.listen.is_loopback() {
+            defaults.push(setting("metricsPromExporterHost", topology.listen));
         }
         defaults.extend(
             self.folder
@@ -120,13 +121,13 @@ impl Settings<'_> {
     }
 
     fn derived_broker_keys(&self) -> Pairs {
-        let place = &self.place;
+        let topology = &self.topology;
         let mut derived = vec![
-            setting("namesrvAddr", place.name_server_list()),
-            setting("brokerId", place.slot),
+            setting("namesrvAddr", topology.name_server_list()),
+            setting("brokerId", topology.slot),
             setting("enableControllerMode", true),
-            setting("bindAddress", place.listen),
-            setting("listenPort", place.own().ports().broker(0)),
+            setting("bindAddress", topology.listen),
+            setting("listenPort", topology.local_peer().ports().broker(0)),
             setting("storePathRootDir", self.folder.store().display()),
         ];
         derived.extend(self.tls());
@@ -134,8 +135,8 @@ impl Settings<'_> {
             derived.extend([
                 setting("authenticationEnabled", true),
                 setting("authorizationEnabled", true),
-                setting("accessKey", key.used.account()),
-                setting("secretKey", &key.used.secret),
+                setting("accessKey", key.active.account()),
+                setting("secretKey", &key.active.secret),
             ]);
         }
         derived
@@ -154,7 +155,7 @@ impl Settings<'_> {
             presets: self.broker_defaults(),
             user,
             fixed: self.derived_broker_keys(),
-            objection: &|key, _| objection_to_variable(key),
+            objection: &|key, _| why_variable_is_ignored(key),
         };
         let config = sources
             .load(StoreAccess::Write)
@@ -184,13 +185,13 @@ impl Settings<'_> {
         deployment
             .cluster
             .clone_from(&broker.broker.broker_cluster_name);
-        deployment.set.clone_from(&self.place.set);
-        deployment.id = self.place.slot as i64;
-        for peer in &self.place.peers {
+        deployment.set.clone_from(&self.topology.set);
+        deployment.id = self.topology.slot as i64;
+        for peer in &self.topology.peers {
             let mut addresses = PeerAddresses::default();
             addresses.name = peer.name();
             addresses.broker = peer.address_with(peer.ports().broker(0));
-            addresses.name_server = self.place.is_in_first_set().then(|| peer.address());
+            addresses.name_server = self.topology.is_in_first_set().then(|| peer.address());
             deployment.peers.push(addresses);
         }
         deployment
@@ -201,9 +202,10 @@ impl Settings<'_> {
         broker: &BrokerConfig,
         problems: watch::Receiver<ProblemList>,
     ) -> Result<minimq_namesrv::Running, String> {
-        let place = &self.place;
+        let topology = &self.topology;
         let mut settings = self.shared_with(broker);
-        // Without it, stock producers would move the keys of ordered topics to other sets during a failover.
+        // Without this key, RocketMQ's producers would move the message keys of ordered topics to other broker sets
+        // during a failover.
         settings.push(setting("orderMessageEnable", true));
         let setup = Setup {
             settings,
@@ -215,14 +217,14 @@ impl Settings<'_> {
             }),
         };
         let group = Group {
-            peers: place.peers.iter().map(Peer::address).collect(),
-            local_index: place.slot,
+            peers: topology.peers.iter().map(Peer::address).collect(),
+            local_index: topology.slot,
         };
-        let listen = SocketAddr::new(place.listen, place.own().port);
+        let listen = SocketAddr::new(topology.listen, topology.local_peer().port);
         let folder = name_servers::server_folder(self.folder.path(), 0);
         name_servers::start_member(
             &group,
-            (listen, place.own().ports().metrics(None)),
+            (listen, topology.local_peer().ports().metrics(None)),
             &folder,
             &setup,
         )
@@ -243,7 +245,7 @@ impl Settings<'_> {
     pub(super) fn proxy(&self, broker: &BrokerConfig) -> BrokerConfig {
         let mut keys = broker.clone();
         if let Some(certificate) = &self.options.proxy_cert {
-            // Towards other servers it stays a member of the cluster.
+            // The proxy still presents the node's certificate when it connects to other servers.
             (keys.client_tls.cert, keys.client_tls.key) =
                 (keys.tls_cert.take(), keys.tls_key.take());
             (keys.tls_cert, keys.tls_key) =
@@ -253,7 +255,7 @@ impl Settings<'_> {
     }
 }
 
-fn objection_to_variable(key: &str) -> Option<&'static str> {
+fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
         // The node chooses its folder and checks its ports by these keys, and gives them to its certificate and its other roles.
         "brokerName" | "brokerIP1" | "grpcServerPort" | "tls.server.mode" => {

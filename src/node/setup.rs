@@ -1,4 +1,5 @@
-//! What a node does once it is a member: the first master creates the catalog and the first user, and each node applies its cluster file.
+//! The initial setup that `minimq node` runs once its broker is in sync. The master of the first broker set creates the
+//! catalog (the cluster-wide settings) and the first user, and each node applies its `--apply` file.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ use super::roles::Roles;
 use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// `cluster init` succeeds even if the set could not take the catalog, as on a full disk. Each run writes to the audit log.
+/// Minimum time between runs of `cluster init`. It succeeds even if the broker could not apply the catalog, as on a
+/// full disk, and each run writes to the audit log.
 const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
@@ -24,7 +26,8 @@ pub(super) struct Setup<'s> {
     is_done: bool,
 }
 
-/// A step fails while there is no master, or if the cluster file is wrong. The node serves all the same, and tries again.
+/// A failed step, for example for lack of a master or because of an invalid cluster file. The node keeps serving, and
+/// retries.
 struct Failure {
     reason: String,
     at: Instant,
@@ -40,7 +43,7 @@ impl<'s> Setup<'s> {
         }
     }
 
-    /// Takes the steps that are due. Returns what is still missing. May be cancelled, because each step can be repeated.
+    /// Runs the steps that are due, and returns what is still missing. Cancel safe, because each step is idempotent.
     pub(super) async fn advance(
         &mut self,
         roles: &Roles<'_>,
@@ -78,11 +81,12 @@ impl<'s> Setup<'s> {
         member: &Membership,
     ) -> Result<Option<String>, String> {
         let settings = self.settings;
-        if member.is_master && settings.place.is_in_first_set() {
+        if member.is_master && settings.topology.is_in_first_set() {
             self.create_catalog(member)
                 .await
                 .map_err(|why| format!("the catalog cannot be created: {why}"))?;
-            // The administrator is created in the catalog and not by each start, so no empty disk revives the first password.
+            // Create the administrator once per catalog, not at each start, so that a node with an empty disk cannot
+            // bring back the initial password.
             if let Some(key) = settings
                 .key
                 .as_ref()
@@ -93,7 +97,7 @@ impl<'s> Setup<'s> {
                     .map_err(|why| format!("the user {ADMIN} cannot be created: {why}"))?;
             }
         }
-        let set = &settings.place.set;
+        let set = &settings.topology.set;
         match member.standing {
             CatalogMembership::Member => {}
             CatalogMembership::Outside => {
@@ -114,10 +118,10 @@ impl<'s> Setup<'s> {
         }
         if let Some(file) = &settings.options.apply {
             // The file may deploy filters.
-            roles.until_filters_run().await;
+            roles.wait_for_filter_server().await;
             let applied = minimq_mqadmin::apply_file(
                 file,
-                &settings.place.name_server_list(),
+                &settings.topology.name_server_list(),
                 settings.tls(),
                 settings.account(),
             )
@@ -143,13 +147,13 @@ impl<'s> Setup<'s> {
                 .is_none_or(|then| then.elapsed() > REPEAT_INIT_AFTER)
         {
             for warning in minimq_mqadmin::init_catalog(
-                &settings.place.name_server_list(),
+                &settings.topology.name_server_list(),
                 settings.tls(),
                 settings.account(),
             )
             .await?
             {
-                // Each node tells by itself if its set stays outside.
+                // Info level suffices: each node reports for itself if its set has not joined the catalog.
                 tracing::info!("{warning}");
             }
             self.last_init = Some(Instant::now());
@@ -166,7 +170,7 @@ impl<'s> Setup<'s> {
         connect(settings)
             .await?
             .admin()
-            .create_user(&settings.own_broker().to_string(), &admin)
+            .create_user(&settings.local_broker_address().to_string(), &admin)
             .await
     }
 }
@@ -174,7 +178,7 @@ impl<'s> Setup<'s> {
 /// A client of the cluster that signs as this node.
 pub(super) async fn connect(settings: &Settings<'_>) -> minimq_client::Result<Client> {
     let mut builder = builder_inside_server()
-        .name_servers(settings.place.name_server_list())
+        .name_servers(settings.topology.name_server_list())
         .tls(settings.client_tls());
     if let Some(account) = settings.account() {
         builder = builder.credentials(account);

@@ -1,4 +1,5 @@
-//! Says so if a node's start takes long. No probe answers yet then, and a hung disk would keep the node silent.
+//! Prints a message if `minimq node` takes long to start. No health probe answers yet at that stage, so a hung disk
+//! would otherwise go unreported.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,13 +9,13 @@ use minimq_common::ready;
 
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(10);
 
-/// The start lasts until this is dropped.
-pub(super) struct Starting {
+/// A guard that is held during the start. Dropping it cancels the message.
+pub(super) struct SlowStartGuard {
     _guard: TicksGuard,
 }
 
-impl Starting {
-    /// Watches on another thread, because the start blocks its own.
+impl SlowStartGuard {
+    /// Runs the timer on another thread, because the start blocks the calling one.
     pub(super) fn watch(folder: &Path) -> Self {
         let (_guard, mut ticks) = blocking_ticks(ANNOUNCE_AFTER);
         let folder = folder.to_owned();

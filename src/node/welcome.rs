@@ -1,4 +1,5 @@
-//! What a node prints when it starts, and when it is ready. No secret is among it, because this output goes to logs.
+//! The messages that `minimq node` prints when it starts and when it is ready. They contain no secrets, because this
+//! output goes to logs.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -12,25 +13,33 @@ use super::peers::names;
 use super::settings::Settings;
 
 pub(super) fn announce_start(settings: &Settings<'_>) {
-    let place = &settings.place;
-    let others = Vec::from_iter(place.peers.iter().filter(|peer| *peer != place.own()));
-    let own = format!(
+    let topology = &settings.topology;
+    let others = Vec::from_iter(
+        topology
+            .peers
+            .iter()
+            .filter(|peer| *peer != topology.local_peer()),
+    );
+    let introduction = format!(
         "{} is node {} of {} in {}",
-        place.own().name(),
-        place.slot + 1,
-        place.peers.len(),
-        place.set
+        topology.local_peer().name(),
+        topology.slot + 1,
+        topology.peers.len(),
+        topology.set
     );
     match others[..] {
         [] => ready::announce(format_args!(
-            "{own}. Each message is on one disk until you add machines to --peers"
+            "{introduction}. Each message is on one disk until you add machines to --peers"
         )),
-        _ => ready::announce(format_args!("{own}, and waits for {}", names(others))),
+        _ => ready::announce(format_args!(
+            "{introduction}, and waits for {}",
+            names(others)
+        )),
     }
-    if place.peers.len() == 2 {
+    if topology.peers.len() == 2 {
         eprintln!("warning: two nodes stop taking messages when either is lost: add a third");
     }
-    if settings.key.is_none() && !place.listen.is_loopback() {
+    if settings.key.is_none() && !topology.listen.is_loopback() {
         eprintln!(
             "warning: with --insecure, anyone who can connect to this machine can use the cluster"
         );
@@ -38,8 +47,8 @@ pub(super) fn announce_start(settings: &Settings<'_>) {
 }
 
 pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>, took: Duration) {
-    let place = &settings.place;
-    let (own, name_servers) = (place.own(), place.name_server_list());
+    let topology = &settings.topology;
+    let (local, name_servers) = (topology.local_peer(), topology.name_server_list());
     let mut text = format!(
         "mini-MQ is ready after {} ms\n  name servers  {name_servers}\n",
         took.as_millis()
@@ -52,7 +61,7 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
         _ = writeln!(
             text,
             "  proxy         {}",
-            own.address_with(port.unwrap_or(own.ports().proxy()))
+            local.address_with(port.unwrap_or(local.ports().proxy()))
         );
     }
     if let Some(console) = console {
@@ -67,7 +76,7 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
             text,
             "  console       {}, from elsewhere after: ssh -L {port}:127.0.0.1:{port} {}",
             console.address(),
-            own.host
+            local.host
         );
     }
     _ = writeln!(text, "  data          {}", settings.folder.path().display());
@@ -97,11 +106,11 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
             );
         }
     }
-    if !place.is_in_first_set() {
+    if !topology.is_in_first_set() {
         _ = write!(
             text,
             "\nSpread an existing topic to this set:\n  mqadmin topic resize Orders --sets broker-a,{}",
-            place.set
+            topology.set
         );
     }
     ready::announce(text);

@@ -1,4 +1,5 @@
-//! Asks the nodes that run name servers whether they belong together with this one, and prints what is wrong.
+//! Diagnostics of `minimq node`: polls the other nodes' name servers, and prints a message if one is unreachable or has
+//! a different key, peer list or clock.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,12 +22,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is wrong between this node and another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Discord {
-    Silent,
+enum PeerProblem {
+    Unreachable,
     OtherKey,
-    /// It closes plain connections.
+    /// The peer closes plain connections, as a node with a cluster key does.
     HasKey,
-    /// The dates of its certificate do not fit this machine's clock.
+    /// The peer's certificate is expired or not yet valid by this machine's clock.
     CertificateOutOfDate,
     OtherList(Vec<String>),
     ClockAhead,
@@ -34,12 +35,12 @@ enum Discord {
     Refuses(String),
 }
 
-pub(super) struct Greetings<'s> {
+pub(super) struct PeerChecker<'s> {
     settings: &'s Settings<'s>,
     client: Client,
 }
 
-impl<'s> Greetings<'s> {
+impl<'s> PeerChecker<'s> {
     pub(super) fn new(settings: &'s Settings<'s>) -> Result<Self, String> {
         let config = ClientConfig {
             connect_timeout: CONNECT_TIMEOUT,
@@ -54,60 +55,62 @@ impl<'s> Greetings<'s> {
     }
 
     pub(super) async fn watch(&self) -> Infallible {
-        let place = &self.settings.place;
-        let others = place
+        let topology = &self.settings.topology;
+        let others = topology
             .name_servers()
             .iter()
             .enumerate()
-            .filter(|(_, peer)| *peer != place.own());
-        join_all(others.map(|(slot, peer)| self.watch_one(slot, peer))).await;
+            .filter(|(_, peer)| *peer != topology.local_peer());
+        join_all(others.map(|(slot, peer)| self.watch_peer(slot, peer))).await;
         std::future::pending().await
     }
 
-    /// Prints each discord once it has been seen twice, since a node that starts or stops may close a connection.
-    async fn watch_one(&self, slot: usize, peer: &Peer) {
-        let (mut last, mut told) = (None, None);
+    /// Prints a problem once it has been seen twice in a row, since a node that starts or stops may close a connection.
+    async fn watch_peer(&self, slot: usize, peer: &Peer) {
+        let (mut last, mut printed) = (None, None);
         loop {
-            let found = self.ask(slot, peer).await.err();
-            if found != told && (found == last || found.is_none()) {
+            let found = self.check_peer(slot, peer).await.err();
+            if found != printed && (found == last || found.is_none()) {
                 match &found {
-                    Some(discord) => ready::announce(self.describe(peer, discord)),
+                    Some(problem) => ready::announce(self.describe(peer, problem)),
                     None => ready::announce(format_args!("{} answers", peer.name())),
                 }
-                told.clone_from(&found);
+                printed.clone_from(&found);
             }
             last = found;
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn ask(&self, slot: usize, peer: &Peer) -> Result<(), Discord> {
+    async fn check_peer(&self, slot: usize, peer: &Peer) -> Result<(), PeerProblem> {
         let asked_ms = Clock::system().now_ms();
         let greeting = match greet(&self.client, &peer.address(), slot as u64).await {
             Ok(greeting) => greeting,
-            Err(GreetingError::Refused(remark)) => return Err(Discord::Refuses(remark)),
+            Err(GreetingError::Refused(remark)) => return Err(PeerProblem::Refuses(remark)),
             Err(GreetingError::Call(error)) => return Err(self.cause_of(&error).await),
         };
         if self
             .settings
-            .place
+            .topology
             .name_servers()
             .iter()
             .map(Peer::address)
             .ne(greeting.peers.iter().cloned())
         {
-            return Err(Discord::OtherList(greeting.peers));
+            return Err(PeerProblem::OtherList(greeting.peers));
         }
         match greeting.time_ms {
             Some(time) if time - Clock::system().now_ms() > MAX_CLOCK_SKEW_S * 1000 => {
-                Err(Discord::ClockAhead)
+                Err(PeerProblem::ClockAhead)
             }
-            Some(time) if asked_ms - time > MAX_CLOCK_SKEW_S * 1000 => Err(Discord::ClockBehind),
+            Some(time) if asked_ms - time > MAX_CLOCK_SKEW_S * 1000 => {
+                Err(PeerProblem::ClockBehind)
+            }
             _ => Ok(()),
         }
     }
 
-    async fn cause_of(&self, error: &CallError) -> Discord {
+    async fn cause_of(&self, error: &CallError) -> PeerProblem {
         use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
         match error {
             CallError::Connect { addr, .. } | CallError::BackingOff { addr, .. }
@@ -116,15 +119,15 @@ impl<'s> Greetings<'s> {
                 match self.certificate_error(addr).await {
                     Some(
                         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
-                    ) => Discord::CertificateOutOfDate,
-                    Some(_) => Discord::OtherKey,
-                    None => Discord::Silent,
+                    ) => PeerProblem::CertificateOutOfDate,
+                    Some(_) => PeerProblem::OtherKey,
+                    None => PeerProblem::Unreachable,
                 }
             }
             CallError::Send(SendError::Closed { .. }) if self.settings.key.is_none() => {
-                Discord::HasKey
+                PeerProblem::HasKey
             }
-            _ => Discord::Silent,
+            _ => PeerProblem::Unreachable,
         }
     }
 
@@ -144,25 +147,25 @@ impl<'s> Greetings<'s> {
         }
     }
 
-    fn describe(&self, peer: &Peer, discord: &Discord) -> String {
+    fn describe(&self, peer: &Peer, problem: &PeerProblem) -> String {
         const CLOCKS: &str = "synchronise the clocks, by NTP for instance";
         let name = peer.name();
-        match discord {
-            Discord::Silent => format!(
+        match problem {
+            PeerProblem::Unreachable => format!(
                 "waiting for {name}, which does not answer on port {}: start its node, or check its name, --port and the firewall",
                 peer.port
             ),
-            Discord::OtherKey => {
+            PeerProblem::OtherKey => {
                 format!("{name} has another key, or none: give all nodes the same file with --key")
             }
-            Discord::HasKey => format!(
+            PeerProblem::HasKey => format!(
                 "{name} closes plain connections, as a node with a key does: start this node with the same --key"
             ),
-            Discord::CertificateOutOfDate => format!(
+            PeerProblem::CertificateOutOfDate => format!(
                 "the clock of {name} is more than a day apart from this one, so its certificate is refused: {CLOCKS}"
             ),
-            Discord::OtherList(theirs) => {
-                let option = if self.settings.place.is_in_first_set() {
+            PeerProblem::OtherList(theirs) => {
+                let option = if self.settings.topology.is_in_first_set() {
                     "all nodes the same --peers"
                 } else {
                     "this node that list as --join"
@@ -172,13 +175,13 @@ impl<'s> Greetings<'s> {
                     theirs.join(",")
                 )
             }
-            Discord::ClockAhead => format!(
+            PeerProblem::ClockAhead => format!(
                 "the clock of {name} is more than {MAX_CLOCK_SKEW_S} s ahead of this one: {CLOCKS}"
             ),
-            Discord::ClockBehind => format!(
+            PeerProblem::ClockBehind => format!(
                 "the clock of {name} is more than {MAX_CLOCK_SKEW_S} s behind this one: {CLOCKS}"
             ),
-            Discord::Refuses(remark) => format!(
+            PeerProblem::Refuses(remark) => format!(
                 "{name} refuses this node: give all nodes the same --key, and the same --peers in the same order. It says: {remark}"
             ),
         }

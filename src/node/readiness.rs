@@ -1,4 +1,5 @@
-//! Whether a running node is ready. It is ready when it can take the place of any other: it votes, has all messages and routes, and is set up.
+//! Tracks whether a running `minimq node` is ready, meaning that it could take over from any other node: its name
+//! server votes and has routes, its broker is in sync, and the initial setup is done.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -11,7 +12,7 @@ use minimq_mqadmin::Console;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
-use super::copies::Copies;
+use super::copies::CopiesAdjuster;
 use super::roles::Roles;
 use super::settings::Settings;
 use super::setup::Setup;
@@ -20,14 +21,14 @@ use crate::console::start_console;
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);
-/// A wait is printed when it has lasted this long.
-const TELL_AFTER: Duration = Duration::from_secs(5);
+/// A reason for not being ready is printed once it has lasted this long.
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(5);
 
-pub(super) struct Progress<'s> {
+pub(super) struct ReadinessMonitor<'s> {
     settings: &'s Settings<'s>,
-    begun: Instant,
+    started: Instant,
     setup: Setup<'s>,
-    copies: Copies<'s>,
+    copies: CopiesAdjuster<'s>,
     has_been_ready: bool,
     wait: Option<Wait>,
     console: Option<Console>,
@@ -36,24 +37,24 @@ pub(super) struct Progress<'s> {
 struct Wait {
     reason: String,
     since: Instant,
-    is_told: bool,
+    is_announced: bool,
 }
 
-impl<'s> Progress<'s> {
-    pub(super) fn new(settings: &'s Settings<'s>, begun: Instant) -> Self {
+impl<'s> ReadinessMonitor<'s> {
+    pub(super) fn new(settings: &'s Settings<'s>, started: Instant) -> Self {
         Self {
             settings,
-            begun,
+            started,
             setup: Setup::new(settings),
-            copies: Copies::new(settings),
+            copies: CopiesAdjuster::new(settings),
             has_been_ready: false,
             wait: None,
             console: None,
         }
     }
 
-    /// Keeps the node's problems up to date. May be cancelled.
-    pub(super) async fn follow(&mut self, roles: &Roles<'_>) -> Infallible {
+    /// Keeps the node's health problems up to date. Cancel safe.
+    pub(super) async fn run(&mut self, roles: &Roles<'_>) -> Infallible {
         loop {
             if let Some(broker) = &roles.broker {
                 self.advance(roles, broker).await;
@@ -69,9 +70,9 @@ impl<'s> Progress<'s> {
 
     async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
-        let mut of_membership = self.why_no_member(roles, &member);
-        of_membership.extend(self.copies.adjust(roles, &member).await.err());
-        let mut problems = of_membership.clone();
+        let mut member_problems = self.membership_problems(roles, &member);
+        member_problems.extend(self.copies.adjust(roles, &member).await.err());
+        let mut problems = member_problems.clone();
         if problems.is_ready() {
             problems.add(
                 Impact::NotReady,
@@ -79,7 +80,8 @@ impl<'s> Progress<'s> {
                 self.setup.advance(roles, &member).await,
             );
         }
-        // Later, a route is missing during each failover, and the nodes that are left must keep their clients then.
+        // Check the route only until the node is first ready. Later it is missing during each failover, when the
+        // surviving nodes must stay ready.
         if problems.is_ready() && !self.has_been_ready {
             problems.add(
                 Impact::NotReady,
@@ -89,19 +91,19 @@ impl<'s> Progress<'s> {
         }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // Causes come first. Health has the broker's own problems, such as a full disk, before those of the set-up.
-            let mut problems = of_membership
+            // Report root causes first: membership, then the broker's problems such as a full disk, then the setup.
+            let mut problems = member_problems
                 .problems
                 .into_iter()
                 .chain(health(broker).problems);
             match problems.find(|problem| problem.impact == Impact::NotReady) {
-                Some(problem) => self.tell_wait(problem.reason),
+                Some(problem) => self.announce_wait(problem.reason),
                 None => self.welcome(roles).await,
             }
         }
     }
 
-    fn why_no_member(&self, roles: &Roles<'_>, member: &Membership) -> ProblemList {
+    fn membership_problems(&self, roles: &Roles<'_>, member: &Membership) -> ProblemList {
         let mut problems = ProblemList::default();
         let no_vote = roles
             .name_server
@@ -112,7 +114,7 @@ impl<'s> Progress<'s> {
             ProblemKind::Elections,
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
-        let set = &self.settings.place.set;
+        let set = &self.settings.topology.set;
         let not_in_sync = if member.is_sick && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
         } else if !member.has_role {
@@ -131,11 +133,12 @@ impl<'s> Progress<'s> {
         problems
     }
 
-    /// A master registers with each name server on its own, which neither its election nor its slaves wait for.
+    /// Reports a missing route at the local name server. A master registers with each name server separately, and
+    /// neither its election nor its slaves wait for that.
     fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
-        let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.place.set);
+        let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
         let keys = running.broker.config.get();
-        // The table is the master's, whose `autoCreateTopicEnable` may differ from this node's.
+        // Consult the replicated topic table, because the master's `autoCreateTopicEnable` may differ from this node's.
         let template =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
         (!name_server.routes_to(&keys.broker.broker_cluster_name, set, template)).then(|| {
@@ -143,19 +146,19 @@ impl<'s> Progress<'s> {
         })
     }
 
-    fn tell_wait(&mut self, reason: String) {
+    fn announce_wait(&mut self, reason: String) {
         match &mut self.wait {
             Some(wait) if wait.reason == reason => {
-                if !wait.is_told && wait.since.elapsed() > TELL_AFTER {
+                if !wait.is_announced && wait.since.elapsed() > ANNOUNCE_AFTER {
                     ready::announce(format_args!("not ready: {reason}"));
-                    wait.is_told = true;
+                    wait.is_announced = true;
                 }
             }
             wait => {
                 *wait = Some(Wait {
                     reason,
                     since: Instant::now(),
-                    is_told: false,
+                    is_announced: false,
                 })
             }
         }
@@ -163,17 +166,17 @@ impl<'s> Progress<'s> {
 
     async fn welcome(&mut self, roles: &Roles<'_>) {
         let settings = self.settings;
-        roles.until_filters_run().await;
+        roles.wait_for_filter_server().await;
         if !settings.options.no_console {
-            let port = settings.place.own().port + 1;
+            let port = settings.topology.local_peer().port + 1;
             self.console = start_console(
-                &settings.place.name_server_list(),
+                &settings.topology.name_server_list(),
                 (Ipv4Addr::LOCALHOST, port).into(),
                 settings.tls(),
                 settings.key.is_some(),
             );
         }
         self.has_been_ready = true;
-        welcome::announce_ready(settings, self.console.as_ref(), self.begun.elapsed());
+        welcome::announce_ready(settings, self.console.as_ref(), self.started.elapsed());
     }
 }
