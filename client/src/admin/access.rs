@@ -1,4 +1,5 @@
-//! Access control at brokers.
+//! Admin requests for the accounts and IP allowlists in a broker's ACL files (ACL 1.0). Numbers in parentheses are
+//! request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclConfig, AclFileVersions, DataVersion, PlainAccessConfig};
@@ -17,13 +18,13 @@ use crate::error::{Error, Result};
 pub struct AccessVersion {
     /// The broker's name.
     pub broker_name: String,
-    /// Its address.
+    /// The broker's address.
     pub broker_addr: String,
-    /// Its cluster.
+    /// The broker's cluster.
     pub cluster: String,
-    /// Version of the default file.
+    /// Version of the default ACL file.
     pub version: DataVersion,
-    /// Version of every file.
+    /// Version of each ACL file.
     pub files: AclFileVersions,
 }
 
@@ -85,17 +86,17 @@ impl Admin {
         let answer = self
             .call(addr, Command::request(request::GET_BROKER_CLUSTER_ACL_INFO))
             .await?;
-        let found: GetBrokerAclConfigResponse = header_of(addr, &answer)?;
-        let bad = |error| Error::bad_answer(addr, error);
-        let files = found
+        let header: GetBrokerAclConfigResponse = header_of(addr, &answer)?;
+        let bad_answer = |error| Error::bad_answer(addr, error);
+        let files = header
             .all_acl_file_version
             .map(|text| AclFileVersions::from_json(text.as_bytes()));
         Ok(AccessVersion {
-            version: DataVersion::from_json(found.version.as_bytes()).map_err(bad)?,
-            files: files.transpose().map_err(bad)?.unwrap_or_default(),
-            broker_name: found.broker_name.to_owned(),
-            broker_addr: found.broker_addr.to_owned(),
-            cluster: found.cluster_name.to_owned(),
+            version: DataVersion::from_json(header.version.as_bytes()).map_err(bad_answer)?,
+            files: files.transpose().map_err(bad_answer)?.unwrap_or_default(),
+            broker_name: header.broker_name.to_owned(),
+            broker_addr: header.broker_addr.to_owned(),
+            cluster: header.cluster_name.to_owned(),
         })
     }
 

@@ -1,4 +1,5 @@
-//! The way to a cluster's catalog at the name servers.
+//! Gives admin tools access to a cluster's catalog: the cluster-wide configuration, such as topics and groups, that the
+//! name servers store.
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use minimq_remoting::internal::{CatalogClient, FixedNameServers};
 
 use super::Admin;
 
-/// A client with the name servers, account and TLS settings of `admin`. It knows nothing of dry runs.
+/// Creates a catalog client with the name servers, account and TLS settings of `admin`. Its requests are sent even if
+/// `admin` is a dry run.
 pub fn catalog_client(admin: &Admin, cluster: &str) -> CatalogClient {
     let servers = FixedNameServers {
         client: admin.core.remoting.clone(),

@@ -1,4 +1,6 @@
-//! Clusters and brokers: lists, runtime information, write permissions and clean-up.
+//! Admin requests about clusters and brokers: listings, runtime information, master election, write permissions and
+//! clean-up. A broker set is a master and its slaves, which share one broker name. Numbers in parentheses are request
+//! codes.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +22,15 @@ use crate::name_servers::as_lookup;
 impl Admin {
     /// Clusters and brokers (106).
     pub async fn cluster_info(&self) -> Result<ClusterInfo> {
-        self.name_server(
+        self.fetch_from_name_server(
             Command::request(request::GET_BROKER_CLUSTER_INFO),
             ClusterInfo::from_json,
         )
         .await
     }
 
-    /// As [`cluster_info`](Self::cluster_info). A name server of mini-MQ adds the names of the sets that have recently left to their clusters.
+    /// As [`cluster_info`](Self::cluster_info), but a mini-MQ name server also lists the names of the broker sets that
+    /// have recently left each cluster.
     #[doc(hidden)]
     pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
         Ok(self.cluster_info_with_catalogs().await?.0)
@@ -49,7 +52,7 @@ impl Admin {
         let names = info
             .cluster_addr_table
             .iter()
-            .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name));
+            .filter(|(name, _)| cluster.is_none_or(|requested| requested == *name));
         let brokers = names
             .flat_map(|(_, names)| names)
             .filter_map(|name| info.broker_addr_table.get(name));
@@ -65,26 +68,28 @@ impl Admin {
         Ok(found.table)
     }
 
-    /// How far a master's slaves are, or a slave's copy (907). Brokers of RocketMQ 4.x do not know the request.
+    /// Replication progress (907): a master reports that of its slaves, a slave its own. RocketMQ 4.x brokers do not
+    /// support the request.
     pub async fn replication(&self, addr: &str) -> Result<HaRuntimeInfo> {
         let request = Command::request(request::GET_BROKER_HA_STATUS);
         self.fetch(addr, request, HaRuntimeInfo::from_json).await
     }
 
-    /// The address of the name server that leads those that agree on masters, if there is one (1005). The others, and
-    /// those of RocketMQ 4.x, do not know the request.
+    /// The address of the leader among the name servers that elect masters, or `None` if they have no leader (1005).
+    /// Name servers that do not take part in elections, and those of RocketMQ 4.x, do not support the request.
     pub async fn leading_name_server(&self, name_server: &str) -> Result<Option<String>> {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
-        // Behind a mapped port, the address that a leader has for itself may belong to another cluster.
+        // Prefer the address that we dialled: behind a mapped port, the leader's advertised address may lead to another
+        // cluster.
         if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
             return Ok(Some(name_server.to_owned()));
         }
         Ok(metadata.controller_leader_address.map(Into::into))
     }
 
-    /// Masters and in-sync sets of these broker names, or of all if there are none (1006). Only the
+    /// The masters and in-sync replicas of the named broker sets, or of all sets if `brokers` is empty (1006). Only the
     /// [leading name server](Self::leading_name_server) answers.
     pub async fn in_sync_sets(
         &self,
@@ -97,9 +102,9 @@ impl Admin {
             .await
     }
 
-    /// Has the [leading name server](Self::leading_name_server) elect another master of a broker set (31022): the broker with
-    /// this `brokerId`, or the one that lacks least. A master that is there hands over first. With `force` the broker may lack
-    /// acknowledged messages, which are lost then.
+    /// Asks the [leading name server](Self::leading_name_server) to elect a new master for a broker set (31022): the
+    /// broker with `broker_id`, or else the most up-to-date broker. A live master hands over first. With `force`, the
+    /// elected broker may lack acknowledged messages, which are then lost.
     pub async fn elect_member(
         &self,
         leader: &str,
@@ -116,8 +121,8 @@ impl Admin {
         self.call(leader, request).await.map(drop)
     }
 
-    /// Has the [leading name server](Self::leading_name_server) remove a broker from its set (1011). It refuses the master,
-    /// and a broker that still reports.
+    /// Asks the [leading name server](Self::leading_name_server) to remove a broker from its set (1011). Refused for
+    /// the master, and for a broker that still sends heartbeats.
     pub async fn remove_member(
         &self,
         leader: &str,

@@ -1,4 +1,5 @@
-//! Settings of brokers and name servers, at run time.
+//! Admin requests that read and change the configuration of running brokers and name servers. Numbers in parentheses
+//! are request codes.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::broker_keys::{CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD};
 
-use super::{Admin, body_of, lines, text};
+use super::{Admin, body_of, body_text, properties_text};
 use crate::error::Result;
 
 impl Admin {
@@ -15,7 +16,7 @@ impl Admin {
         let answer = self
             .call(addr, Command::request(request::GET_BROKER_CONFIG))
             .await?;
-        text(addr, &answer)
+        body_text(addr, &answer)
     }
 
     /// Changes settings of a broker (25).
@@ -24,7 +25,8 @@ impl Admin {
         addr: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<()> {
-        let request = Command::request(request::UPDATE_BROKER_CONFIG).with_body(lines(settings));
+        let request =
+            Command::request(request::UPDATE_BROKER_CONFIG).with_body(properties_text(settings));
         self.call(addr, request).await.map(drop)
     }
 
@@ -33,7 +35,7 @@ impl Admin {
         let answer = self
             .call(addr, Command::request(request::GET_NAMESRV_CONFIG))
             .await?;
-        text(addr, &answer)
+        body_text(addr, &answer)
     }
 
     /// Changes settings of a name server (318).
@@ -42,12 +44,14 @@ impl Admin {
         addr: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<()> {
-        let request = Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(lines(settings));
+        let request =
+            Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(properties_text(settings));
         self.call(addr, request).await.map(drop)
     }
 }
 
-/// Where the values of a broker's keys come from (26). `None` if its release does not say.
+/// The source of the value of each of a broker's configuration keys (26). `None` if the broker's release does not
+/// report sources.
 pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>> {
     let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
     let answer = admin.call(addr, request).await?;
@@ -57,7 +61,8 @@ pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>
         .transpose()
 }
 
-/// Has a master put a key into the catalog, or take it out (25). A broker of 0.1.5 would change only its own key.
+/// Asks a master to set a key in the catalog (the cluster-wide configuration), or to remove it if `value` is `None`
+/// (25). A broker of release 0.1.5 would change only its local configuration.
 pub async fn set_cluster_key(
     admin: &Admin,
     addr: &str,

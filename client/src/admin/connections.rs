@@ -1,4 +1,5 @@
-//! Connected clients, and what they report about themselves.
+//! Admin requests that list the producers and consumers connected to a broker, and fetch the state of a running
+//! consumer. Numbers in parentheses are request codes.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl Admin {
         Ok(Arc::unwrap_or_clone(full.base))
     }
 
-    /// The same with the versions of the members' libraries.
+    /// As `consumer_connections`, with each member's client library version.
     #[doc(hidden)]
     pub async fn full_consumer_connections(
         &self,
@@ -68,7 +69,7 @@ impl Admin {
         Ok(Arc::unwrap_or_clone(full.base))
     }
 
-    /// The same with the versions of the members' libraries.
+    /// As `producer_connections`, with each member's client library version.
     #[doc(hidden)]
     pub async fn full_producer_connections(
         &self,

@@ -1,4 +1,6 @@
-//! Progress of consumer groups, statistics, and whether a message was consumed.
+//! Admin requests for the progress of consumer groups, broker statistics, and whether a group has consumed a given
+//! message. An *attached* filter is one that an operator has set for a group and topic at the brokers. Numbers in
+//! parentheses are request codes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,23 +22,25 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The broker set that has a message. A failure to find it counts only where the set is needed.
-pub(super) type FoundSet = Result<Option<BrokerData>>;
+/// The result of looking up the broker set (a master and its slaves) that stores a message. A lookup error is raised
+/// only by the code that needs the set.
+pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrackState {
-    /// The group's offset is behind the message.
+    /// The group's offset is past the message.
     Consumed,
-    /// The group's offset is behind the message, but its tag, its SQL expression or its attached filter does not match.
+    /// The group's offset is past the message, but the group's tag expression, SQL expression or attached filter does
+    /// not match it.
     ConsumedButFiltered,
-    /// The group pulls messages itself, so this is not known.
+    /// The group uses pull consumers, so consumption cannot be determined.
     Pull,
     /// The group's offset is at or before the message.
     NotConsumedYet,
     /// No member is connected.
     NotOnline,
-    /// This could not be found out.
+    /// The state could not be determined.
     Unknown,
 }
 
@@ -45,9 +49,9 @@ pub enum TrackState {
 pub struct MessageTrack {
     /// The group.
     pub group: String,
-    /// What became of it.
+    /// Whether the group has consumed the message.
     pub state: TrackState,
-    /// Why that is not known, and what the group's attached filter says of the message.
+    /// Why the state is unknown, and the result of the group's attached filter for the message.
     pub error: Option<String>,
 }
 
@@ -69,7 +73,7 @@ impl Admin {
             .await
     }
 
-    /// Progress of a group at all its brokers. Refused with code 206 if there is none.
+    /// Progress of a group at all its brokers. Fails with code 206 if no broker reports any offsets.
     pub async fn consume_stats(&self, group: &str, topic: Option<&str>) -> Result<ConsumeStats> {
         let mut all = ConsumeStats::default();
         for (_, addr) in self.brokers_of_group(group).await? {
@@ -109,7 +113,7 @@ impl Admin {
         self.fetch(addr, request, BrokerStatsData::from_json).await
     }
 
-    /// The times between which a group's progress in a topic lies (303), for all queues.
+    /// For each queue of a topic, the store times of its oldest and newest message and of the group's position (303).
     pub async fn consume_time_span(&self, topic: &str, group: &str) -> Result<Vec<QueueTimeSpan>> {
         let mut all = Vec::new();
         for (_, addr) in self.brokers_of(topic).await? {
@@ -140,7 +144,7 @@ impl Admin {
     pub async fn message_tracks(&self, message: &Delivery) -> Result<Vec<MessageTrack>> {
         let topic = message.record().topic();
         let groups = self.groups_of_topic(topic).await?;
-        let set = self.set_of(message).await;
+        let set = self.broker_set_of(message).await;
         let mut tracks = Vec::new();
         for group in groups {
             tracks.push(self.track_with_verdict(message, &set, &group).await);
@@ -150,14 +154,15 @@ impl Admin {
 
     /// Whether this group has consumed the message.
     pub async fn message_track(&self, message: &Delivery, group: &str) -> MessageTrack {
-        let set = self.set_of(message).await;
+        let set = self.broker_set_of(message).await;
         self.track_with_verdict(message, &set, group).await
     }
 
+    /// Tracks the message for one group, and corrects the result by running the group's attached filter on it.
     async fn track_with_verdict(
         &self,
         message: &Delivery,
-        set: &FoundSet,
+        set: &BrokerSetLookup,
         group: &str,
     ) -> MessageTrack {
         let (mut state, mut error) = match self.track(message, set, group).await {
@@ -168,7 +173,7 @@ impl Admin {
             Err(error) => (TrackState::Unknown, Some(error.to_string())),
         };
         if state != TrackState::ConsumedButFiltered
-            && let Some(verdict) = self.verdict(message, set, group).await
+            && let Some(verdict) = self.filter_verdict(message, set, group).await
         {
             state = match (state, verdict.is_delivered) {
                 (TrackState::Consumed, Some(false)) => TrackState::ConsumedButFiltered,
@@ -187,7 +192,7 @@ impl Admin {
         }
     }
 
-    async fn set_of(&self, message: &Delivery) -> FoundSet {
+    async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
             return Ok(Some(named));
@@ -201,15 +206,16 @@ impl Admin {
             .find(|set| set.broker_addrs.values().any(|member| *member == addr)))
     }
 
+    /// Derives the state from the group's offsets and subscription. The text explains an `Unknown` state.
     async fn track(
         &self,
         message: &Delivery,
-        set: &FoundSet,
+        set: &BrokerSetLookup,
         group: &str,
     ) -> Result<(TrackState, Option<String>)> {
         let connections = self.consumer_connections(group, None).await?;
         let received = self.received_queues(group).await?;
-        // The simple consumers of the SDKs are of the type that pulls, but they receive.
+        // The SDKs' simple consumers report the pull type, although they use receive mode (RocketMQ's POP).
         if received.is_empty()
             && !matches!(
                 connections.consume_type,
@@ -221,31 +227,36 @@ impl Admin {
         let record = message.record();
         let stats = self.consume_stats(group, Some(record.topic())).await?;
         let set = set.clone()?;
-        let here = |broker: &str| set.as_ref().is_some_and(|set| set.broker_name == broker);
-        let found: BTreeMap<_, _> = stats.offset_table;
-        let entry = found.iter().find(|(queue, _)| {
+        let stores_message =
+            |broker: &str| set.as_ref().is_some_and(|set| set.broker_name == broker);
+        let offset_table: BTreeMap<_, _> = stats.offset_table;
+        let entry = offset_table.iter().find(|(queue, _)| {
             queue.topic == record.topic()
                 && queue.queue_id == record.queue_id()
-                && here(&queue.broker_name)
+                && stores_message(&queue.broker_name)
         });
         let Some((queue, offsets)) = entry else {
             return Ok((TrackState::Unknown, None));
         };
-        let (passed, offset) = match received.iter().find(|one| one.queue == *queue) {
-            Some(one) => (one.oldest_offset..one.cursor, record.queue_offset()),
-            None => (
-                offsets.consumer_offset..offsets.consumer_offset,
-                record.queue_offset(),
-            ),
-        };
-        if passed.contains(&offset) && passed.start < offset {
+        let (in_flight_range, offset) =
+            match received.iter().find(|progress| progress.queue == *queue) {
+                Some(progress) => (
+                    progress.oldest_offset..progress.cursor,
+                    record.queue_offset(),
+                ),
+                None => (
+                    offsets.consumer_offset..offsets.consumer_offset,
+                    record.queue_offset(),
+                ),
+            };
+        if in_flight_range.contains(&offset) && in_flight_range.start < offset {
             let why = "the group receives single messages, and has not acknowledged an earlier one";
             return Ok((TrackState::Unknown, Some(why.to_owned())));
         }
-        if passed.start <= offset {
+        if in_flight_range.start <= offset {
             return Ok((TrackState::NotConsumedYet, None));
         }
-        let wanted = match connections.subscription_table.get(record.topic()) {
+        let matches_filter = match connections.subscription_table.get(record.topic()) {
             None => true,
             Some(subscription) if subscription.class_filter_mode => {
                 let why = "the group has passed the message, but its WebAssembly filter may have dropped it";
@@ -269,7 +280,7 @@ impl Admin {
                 .is_ok_and(|tags| tags.matches(record.tags())),
         };
         Ok((
-            if wanted {
+            if matches_filter {
                 TrackState::Consumed
             } else {
                 TrackState::ConsumedButFiltered

@@ -1,5 +1,8 @@
-//! Filters that are deployed by name (31030 to 31035). Each master keeps them for itself and its slaves, so a change goes to all
-//! masters: also to those without the topic, which may get it or a retry later.
+//! Admin requests for deployed filters (request codes 31030 to 31035). *Deploying* stores a WebAssembly module at the
+//! brokers under a name and version; *attaching* applies it to one group's consumption of a topic.
+//!
+//! Each master stores the filters for itself and its slaves, so a change goes to all masters. That includes masters
+//! without the topic, which may later get the topic or a retried message of it.
 
 use std::time::Duration;
 
@@ -18,7 +21,7 @@ use crate::error::{Error, Result};
 
 /// How long a change waits for filter servers that say that they are compiling.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(600);
-const COMPILE_POLL: Duration = Duration::from_millis(200);
+const COMPILE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The deployed filters of one master.
 #[derive(Debug, Clone)]
@@ -26,7 +29,7 @@ const COMPILE_POLL: Duration = Duration::from_millis(200);
 pub struct BrokerFilters {
     /// The broker's name.
     pub broker_name: String,
-    /// Its address.
+    /// The broker's address.
     pub addr: String,
     /// Versions and attachments.
     pub filters: DeployedFilters,
@@ -36,13 +39,13 @@ impl BrokerFilters {
     /// This version, if the broker has it.
     pub fn version(&self, name: &str, version: i32) -> Option<&FilterVersion> {
         let mut versions = self.filters.versions.iter();
-        versions.find(|one| one.name == name && one.version == version)
+        versions.find(|entry| entry.name == name && entry.version == version)
     }
 
     /// The attachment of this group for this topic.
     pub fn attached(&self, group: &str, topic: &str) -> Option<&AttachedFilter> {
         let mut attached = self.filters.attached.iter();
-        attached.find(|one| one.attachment.group == group && one.attachment.topic == topic)
+        attached.find(|entry| entry.attachment.group == group && entry.attachment.topic == topic)
     }
 }
 
@@ -50,21 +53,25 @@ impl BrokerFilters {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClusterFilters {
-    /// By name.
+    /// The masters that answered, sorted by broker name.
     pub brokers: Vec<BrokerFilters>,
-    /// The brokers that did not tell, by name.
+    /// The name and error of each broker that could not be queried.
     pub missed: Vec<(String, Error)>,
 }
 
 impl ClusterFilters {
-    /// A version, or for 0 the newest one, and a broker that has it.
+    /// Finds a version of a filter (0 means the newest), and a broker that has it.
     pub fn find(&self, name: &str, version: i32) -> Result<(&FilterVersion, &BrokerFilters)> {
-        let all = self
-            .brokers
-            .iter()
-            .flat_map(|broker| broker.filters.versions.iter().map(move |one| (one, broker)));
-        let found = all.filter(|(one, _)| one.name == name && [0, one.version].contains(&version));
-        let newest = found.max_by_key(|(one, _)| (one.version, one.deployed_timestamp));
+        let all = self.brokers.iter().flat_map(|broker| {
+            broker
+                .filters
+                .versions
+                .iter()
+                .map(move |entry| (entry, broker))
+        });
+        let found =
+            all.filter(|(entry, _)| entry.name == name && [0, entry.version].contains(&version));
+        let newest = found.max_by_key(|(entry, _)| (entry.version, entry.deployed_timestamp));
         newest.ok_or_else(|| Error::FilterNotFound {
             filter: match version {
                 0 => name.to_owned(),
@@ -73,8 +80,13 @@ impl ClusterFilters {
         })
     }
 
-    /// As [`find`](Self::find), but refuses a number that stands for two modules. Each was deployed while the other's broker was away.
-    fn find_one(&self, name: &str, version: i32) -> Result<(&FilterVersion, &BrokerFilters)> {
+    /// As [`find`](Self::find), but fails if brokers have different modules under that version. This happens when each
+    /// module was deployed while the other's broker was down.
+    fn find_unambiguous(
+        &self,
+        name: &str,
+        version: i32,
+    ) -> Result<(&FilterVersion, &BrokerFilters)> {
         let (found, source) = self.find(name, version)?;
         let differs = |broker: &&BrokerFilters| {
             broker
@@ -93,8 +105,8 @@ impl ClusterFilters {
         }
     }
 
-    /// What came of a change, from the outcome at each broker. An error if none has taken it.
-    fn changed(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
+    /// Combines the per-broker outcomes of a change. Fails if no broker has applied it.
+    fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
         let effects = Effects::of(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
@@ -122,17 +134,17 @@ impl ClusterFilters {
 pub struct FilterChange {
     /// The version that was deployed, attached, detached or deleted; 0 if all were deleted, and for an expression.
     pub version: i32,
-    /// The names of the brokers that have made it.
+    /// The names of the brokers that have applied the change.
     pub done: Vec<String>,
-    /// The others. Make the change again when they are back.
+    /// The name and error of each other broker. Repeat the change when these brokers are back.
     pub missed: Vec<(String, Error)>,
 }
 
-fn about(code: i32, name: &str, version: i32) -> Command {
+fn version_request(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
-pub(super) fn about_attachment(group: &str, topic: &str) -> Command {
+pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
     Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", group)
         .with_ext("topic", topic)
@@ -151,7 +163,7 @@ pub async fn until_compiled<F: Future<Output = Result<Command>>>(
         if code != Some(STILL_COMPILING) || Instant::now() >= deadline {
             return answer;
         }
-        tokio::time::sleep(COMPILE_POLL).await;
+        tokio::time::sleep(COMPILE_POLL_INTERVAL).await;
     }
 }
 
@@ -159,7 +171,7 @@ impl Admin {
     /// The versions and attachments of all masters, without failures and log lines. An error if none answers.
     pub async fn deployed_filters(&self) -> Result<ClusterFilters> {
         let sets = self.cluster_info().await?.broker_addr_table;
-        let asked = sets.values().map(|set| async {
+        let requests = sets.values().map(|set| async {
             let broker_name = set.broker_name.clone();
             let Some(addr) = set.broker_addrs.get(&0).cloned() else {
                 return Err(Error::NoMaster { broker_name });
@@ -175,7 +187,7 @@ impl Admin {
             })
         });
         let (mut brokers, mut missed) = (Vec::new(), Vec::new());
-        for (name, answer) in sets.keys().zip(join_all(asked).await) {
+        for (name, answer) in sets.keys().zip(join_all(requests).await) {
             match answer {
                 Ok(broker) => brokers.push(broker),
                 Err(error) => missed.push((name.clone(), error)),
@@ -197,29 +209,34 @@ impl Admin {
         group: &str,
         topic: &str,
     ) -> Result<Option<AttachedFilter>> {
-        let request = about_attachment(group, topic);
+        let request = attachment_request(group, topic);
         let all = self
             .fetch(addr, request, DeployedFilters::from_json)
             .await?;
         let mut attached = all.attached.into_iter();
-        Ok(attached.find(|one| one.attachment.group == group && one.attachment.topic == topic))
+        Ok(attached
+            .find(|entry| entry.attachment.group == group && entry.attachment.topic == topic))
     }
 
-    /// The module of a version, or for 0 of the newest one.
+    /// Downloads the module of a filter version (0 means the newest).
     pub async fn filter_module(&self, name: &str, version: i32) -> Result<(FilterVersion, Bytes)> {
-        let all = self.filters_to_search(name, version).await?;
-        let (found, broker) = all.find_one(name, version)?;
+        let all = self.list_filters_checking_access(name, version).await?;
+        let (found, broker) = all.find_unambiguous(name, version)?;
         Ok((found.clone(), self.module_at(broker, found).await?))
     }
 
-    /// The deployed filters, for a caller that needs this one. Brokers leave out the filters of other accounts. If that may be why
-    /// it is not listed, this returns a broker's refusal to send it.
-    async fn filters_to_search(&self, name: &str, version: i32) -> Result<ClusterFilters> {
+    /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list,
+    /// so if the filter is missing, this requests it directly and returns the access error, if any.
+    async fn list_filters_checking_access(
+        &self,
+        name: &str,
+        version: i32,
+    ) -> Result<ClusterFilters> {
         let all = self.deployed_filters().await?;
         if all.find(name, version).is_err()
             && let Some(broker) = all.brokers.first()
         {
-            let request = about(request::GET_FILTER_MODULE, name, version);
+            let request = version_request(request::GET_FILTER_MODULE, name, version);
             if let Err(error) = self.call(&broker.addr, request).await
                 && error.to_string().contains("AclException")
             {
@@ -230,7 +247,7 @@ impl Admin {
     }
 
     async fn module_at(&self, broker: &BrokerFilters, version: &FilterVersion) -> Result<Bytes> {
-        let request = about(request::GET_FILTER_MODULE, &version.name, version.version);
+        let request = version_request(request::GET_FILTER_MODULE, &version.name, version.version);
         Ok(self.call_long(&broker.addr, request).await?.body)
     }
 
@@ -245,7 +262,8 @@ impl Admin {
         let version = all
             .find(name, 0)
             .map_or(1, |(newest, _)| newest.version.saturating_add(1));
-        let request = about(request::DEPLOY_FILTER, name, version).with_body(module.into());
+        let request =
+            version_request(request::DEPLOY_FILTER, name, version).with_body(module.into());
         self.change_all(&all, version, |_| vec![request.clone()])
             .await
     }
@@ -257,9 +275,9 @@ impl Admin {
             return self.attach_expression(attachment).await;
         }
         let all = self
-            .filters_to_search(&attachment.name, attachment.version)
+            .list_filters_checking_access(&attachment.name, attachment.version)
             .await?;
-        let (found, source) = all.find_one(&attachment.name, attachment.version)?;
+        let (found, source) = all.find_unambiguous(&attachment.name, attachment.version)?;
         let mut attachment = attachment.clone();
         attachment.version = found.version;
         if attachment.hash.is_empty() {
@@ -267,7 +285,7 @@ impl Admin {
         }
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
         let lacks = |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
-        let mut deploy = about(request::DEPLOY_FILTER, &found.name, found.version);
+        let mut deploy = version_request(request::DEPLOY_FILTER, &found.name, found.version);
         if all.brokers.iter().any(lacks) {
             deploy = deploy.with_body(self.module_at(source, found).await?);
         }
@@ -283,7 +301,7 @@ impl Admin {
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
         let calls = all.brokers.iter().map(|broker| async {
             let mut outcome = self.call_long(&broker.addr, attach.clone()).await;
-            // Only an older broker looks for a module.
+            // Only a broker before 0.1.5 treats the attachment as a module, and reports it as not found.
             if let Err(Error::Refused {
                 code: response::QUERY_NOT_FOUND,
                 remark,
@@ -294,7 +312,7 @@ impl Admin {
             }
             outcome.map(drop)
         });
-        all.changed(0, join_all(calls).await)
+        all.summarize_change(0, join_all(calls).await)
     }
 
     /// From now on the group gets all messages of the topic again.
@@ -308,7 +326,8 @@ impl Admin {
             request::DETACH_FILTER,
             &DetachFilterRequest { group, topic },
         );
-        // Brokers hide the attachments of others, so only their answer tells a missing right from a missing attachment.
+        // Send the request even if no attachment is listed: brokers hide other accounts' attachments, so only the
+        // answer distinguishes a missing permission from a missing attachment.
         let version = found.map_or(0, |found| found.attachment.version);
         let change = self
             .change_all(&all, version, |_| vec![request.clone()])
@@ -322,27 +341,32 @@ impl Admin {
 
     /// Deletes a version, or for 0 all versions. Deletes nothing if one of them is attached at any broker.
     pub async fn delete_filter(&self, name: &str, version: i32) -> Result<FilterChange> {
-        let all = self.filters_to_search(name, version).await?;
+        let all = self.list_filters_checking_access(name, version).await?;
         all.find(name, version)?;
-        let is_meant = |other: &str, number: i32| other == name && [0, number].contains(&version);
+        let is_selected =
+            |other: &str, number: i32| other == name && [0, number].contains(&version);
         for broker in &all.brokers {
-            let mut attachments = broker.filters.attached.iter().map(|one| &one.attachment);
-            if let Some(one) = attachments.find(|one| is_meant(&one.name, one.version)) {
+            let mut attachments = broker
+                .filters
+                .attached
+                .iter()
+                .map(|entry| &entry.attachment);
+            if let Some(entry) = attachments.find(|entry| is_selected(&entry.name, entry.version)) {
                 return Err(Error::FilterInUse {
-                    filter: one.filter(),
-                    group: one.group.clone(),
-                    topic: one.topic.clone(),
+                    filter: entry.filter(),
+                    group: entry.group.clone(),
+                    topic: entry.topic.clone(),
                 });
             }
         }
         let requests = |broker: &BrokerFilters| {
-            let meant = broker
+            let selected = broker
                 .filters
                 .versions
                 .iter()
-                .filter(|one| is_meant(&one.name, one.version));
-            meant
-                .map(|one| about(request::DELETE_FILTER, name, one.version))
+                .filter(|entry| is_selected(&entry.name, entry.version));
+            selected
+                .map(|entry| version_request(request::DELETE_FILTER, name, entry.version))
                 .collect()
         };
         self.change_all(&all, version, requests).await
@@ -367,6 +391,6 @@ impl Admin {
                 Ok(())
             });
         }
-        all.changed(version, join_all(changes).await)
+        all.summarize_change(version, join_all(changes).await)
     }
 }

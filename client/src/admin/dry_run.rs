@@ -8,25 +8,25 @@ use parking_lot::Mutex;
 
 use super::Admin;
 
-/// How many requests are recorded. Further ones are only counted as done.
+/// Maximum number of recorded requests. Further requests are reported as successful without being recorded.
 const MAX_PLANNED: usize = 100_000;
 
 /// A request that a dry run did not send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedRequest {
-    /// Where it would have gone.
+    /// The address to which the request would have been sent.
     pub addr: String,
-    /// Its code.
+    /// The request code.
     pub code: i32,
-    /// Its header fields.
+    /// The header fields.
     pub fields: Vec<(String, String)>,
-    /// Its body, if that is text.
+    /// The body, or an empty string if it is not UTF-8.
     pub body: String,
 }
 
 /// The requests that a dry run has recorded.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct DryRunLog {
     requests: Mutex<Vec<PlannedRequest>>,
 }
 
@@ -34,25 +34,26 @@ impl Admin {
     /// Makes this a dry run: requests that change something are recorded instead of sent, see
     /// [`planned`](Self::planned), and reported as successful. Other requests are sent.
     pub fn dry_run(mut self) -> Self {
-        self.plan = Some(Arc::default());
+        self.dry_run_log = Some(Arc::default());
         self
     }
 
     /// The recorded requests.
     pub fn planned(&self) -> Vec<PlannedRequest> {
-        self.plan
+        self.dry_run_log
             .as_ref()
             .map(|plan| plan.requests.lock().clone())
             .unwrap_or_default()
     }
 
-    /// If this is a dry run and the request changes something: records it and returns an answer for it.
-    pub(super) fn write_down(&self, addr: &str, request: &Command) -> Option<Command> {
-        let plan = self.plan.as_ref()?;
+    /// In a dry run, records a mutating request and returns a fake success answer. `None` means that the request must
+    /// be sent.
+    pub(super) fn record_if_dry_run(&self, addr: &str, request: &Command) -> Option<Command> {
+        let log = self.dry_run_log.as_ref()?;
         if !Trait::Changes.applies_to(request.code) {
             return None;
         }
-        let mut requests = plan.requests.lock();
+        let mut requests = log.requests.lock();
         if requests.len() < MAX_PLANNED {
             let fields = request.ext.iter();
             requests.push(PlannedRequest {
@@ -66,7 +67,7 @@ impl Admin {
                     .to_owned(),
             });
         }
-        // The answers to these contain fields: nothing was changed.
+        // Callers of some requests parse these header fields, so give them neutral values.
         Some(
             Command::request(0)
                 .with_ext("wipeTopicCount", "0")

@@ -1,4 +1,5 @@
-//! Filter servers: their addresses, and uploading a filter without consuming.
+//! Admin requests for filter servers, which run consumers' WebAssembly filters beside the brokers: listing their
+//! addresses, and uploading a filter without starting a consumer. Numbers in parentheses are request codes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

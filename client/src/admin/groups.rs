@@ -1,4 +1,5 @@
-//! Consumer groups at brokers.
+//! Admin requests that create, read and delete consumer groups at brokers. A "full" group includes the settings added
+//! by RocketMQ 5. Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -8,7 +9,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::DeleteSubscriptionGroupRequest;
 use minimq_protocol::name;
 
-use super::{Admin, dropped};
+use super::{Admin, unsupported_setting};
 use crate::effects::Effects;
 use crate::error::Result;
 
@@ -18,7 +19,8 @@ impl Admin {
         self.create_full_group(addr, &group.clone().into()).await
     }
 
-    /// As [`create_group`](Self::create_group), with the settings of RocketMQ 5. Fails if the broker has dropped them.
+    /// As [`create_group`](Self::create_group), with the settings of RocketMQ 5. Reads the group back, and fails if the
+    /// broker has ignored those settings.
     #[doc(hidden)]
     pub async fn create_full_group(&self, addr: &str, group: &FullGroup) -> Result<()> {
         name::check_group(&group.group_name)?;
@@ -26,7 +28,7 @@ impl Admin {
             .with_body(group.to_wire());
         self.call(addr, request).await?;
         let setting = match &group.extras {
-            _ if self.plan.is_some() => return Ok(()),
+            _ if self.dry_run_log.is_some() => return Ok(()),
             GroupExtras {
                 consume_message_orderly: Some(true),
                 ..
@@ -41,10 +43,10 @@ impl Admin {
             } => "attributes",
             _ => return Ok(()),
         };
-        let kept = self.full_group(addr, &group.group_name).await;
-        match kept.map_err(|error| Effects::Possible.error(error))? {
-            Some(kept) if kept.extras != GroupExtras::default() => Ok(()),
-            _ => Err(dropped(addr, setting)),
+        let stored = self.full_group(addr, &group.group_name).await;
+        match stored.map_err(|error| Effects::Possible.error(error))? {
+            Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
+            _ => Err(unsupported_setting(addr, setting)),
         }
     }
 
@@ -101,7 +103,7 @@ impl Admin {
             .remove(group))
     }
 
-    /// Deletes a group at one broker (207), on request with its offsets.
+    /// Deletes a group at one broker (207), and also its offsets if `remove_offsets` is set.
     pub async fn delete_group(&self, addr: &str, group: &str, remove_offsets: bool) -> Result<()> {
         let header = DeleteSubscriptionGroupRequest {
             group_name: group,

@@ -1,4 +1,5 @@
-//! The key-value store of the name servers, and the order configurations in it.
+//! Admin requests for the name servers' key-value store. It also holds each topic's *order configuration*: a fixed list
+//! of brokers and queue counts for ordered sends. Numbers in parentheses are request codes.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::core::{header_of, unless_refused};
 use crate::error::Result;
 
 /// Namespace of order configurations.
-const ORDER: &str = "ORDER_TOPIC_CONFIG";
+const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 impl Admin {
     /// Sets a key at every name server (100).
@@ -25,7 +26,7 @@ impl Admin {
             key,
             value,
         };
-        self.every_name_server(Command::request_with(request::PUT_KV_CONFIG, &header))
+        self.call_all_name_servers(Command::request_with(request::PUT_KV_CONFIG, &header))
             .await
     }
 
@@ -49,7 +50,7 @@ impl Admin {
             request::DELETE_KV_CONFIG,
             &DeleteKVConfigRequest { namespace, key },
         );
-        self.every_name_server(request).await
+        self.call_all_name_servers(request).await
     }
 
     /// All keys of a namespace (219). Empty if the namespace does not exist.
@@ -58,31 +59,35 @@ impl Admin {
             request::GET_KVLIST_BY_NAMESPACE,
             &GetKVListByNamespaceRequest { namespace },
         );
-        let found = self.name_server(request, KvTable::from_json).await;
+        let found = self
+            .fetch_from_name_server(request, KvTable::from_json)
+            .await;
         let found = unless_refused(response::QUERY_NOT_FOUND, found)?;
         Ok(found.map(|found| found.table).unwrap_or_default())
     }
 
     /// A topic's order configuration, `broker:queues;…`.
     pub async fn order_config(&self, topic: &str) -> Result<Option<String>> {
-        self.get_kv(ORDER, topic).await
+        self.get_kv(ORDER_NAMESPACE, topic).await
     }
 
     /// Sets a topic's order configuration. `whole` replaces it; otherwise only the named brokers are changed.
     pub async fn set_order_config(&self, topic: &str, value: &str, whole: bool) -> Result<()> {
         if whole {
-            return self.put_kv(ORDER, topic, value).await;
+            return self.put_kv(ORDER_NAMESPACE, topic, value).await;
         }
         let old = self.order_config(topic).await?.unwrap_or_default();
-        self.put_kv(ORDER, topic, &merge_order(&old, value)).await
+        self.put_kv(ORDER_NAMESPACE, topic, &merge_order(&old, value))
+            .await
     }
 
     /// Removes a topic's order configuration.
     pub async fn delete_order_config(&self, topic: &str) -> Result<()> {
-        self.delete_kv(ORDER, topic).await
+        self.delete_kv(ORDER_NAMESPACE, topic).await
     }
 }
 
+/// Merges two order configurations. For a broker that is in both, the entry in `new` wins.
 fn merge_order(old: &str, new: &str) -> String {
     let items = old.split(';').chain(new.split(';'));
     let brokers: BTreeMap<&str, &str> = items

@@ -8,7 +8,7 @@ use super::Admin;
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// Where one broker has the messages with a key (31009).
+/// Returns the locations of the matching messages at one broker (request code 31009).
 pub async fn locate_at(
     admin: &Admin,
     addr: &str,
@@ -22,7 +22,7 @@ pub async fn locate_at(
     admin.fetch_long(addr, request, Locations::from_json).await
 }
 
-/// Takes the message out of a location that the broker at `addr` has sent.
+/// Removes the record embedded in `location`, which came from the broker at `addr`, and decodes it.
 pub fn take_message(admin: &Admin, addr: &str, location: &mut Location) -> Result<Delivery> {
     let record = location
         .take_record()

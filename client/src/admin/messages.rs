@@ -1,4 +1,6 @@
-//! Messages: finding them, pulling them from a queue, and having a client consume one.
+//! Admin requests that look up messages, pull them from a queue, or have them delivered again. A message has two ids:
+//! the *unique id* from its producer, and the *offset id*, which encodes its broker's address and commit-log offset.
+//! Numbers in parentheses are request codes.
 
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ use crate::time_limits::FOREVER;
 /// How many messages with the same unique key are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
 /// The delay level with which a message is delivered again soonest.
-const SOONEST: i32 = 1;
+const MIN_DELAY_LEVEL: i32 = 1;
 
 /// The conditions for a search.
 #[derive(Debug, Clone, Copy)]
@@ -37,11 +39,11 @@ pub struct MessageLookup<'a> {
     pub topic: &'a str,
     /// A key of the messages.
     pub key: &'a str,
-    /// Messages of each broker at most.
+    /// Maximum number of messages from each broker.
     pub max: i32,
-    /// Stored not before, ms since 1970.
+    /// Earliest store time, ms since 1970.
     pub begin_ms: i64,
-    /// Stored not after, ms since 1970.
+    /// Latest store time, ms since 1970.
     pub end_ms: i64,
 }
 
@@ -54,31 +56,31 @@ pub enum Expression<'a> {
     Sql(&'a str),
 }
 
-/// A pull.
+/// The parameters of a pull.
 #[derive(Debug, Clone, Copy)]
 pub struct PullRequest<'a> {
     /// The queue.
     pub queue: &'a MessageQueue,
-    /// Which messages.
+    /// The filter expression.
     pub expression: Expression<'a>,
-    /// The first position.
+    /// The queue offset to start at.
     pub offset: i64,
-    /// Messages at most.
+    /// Maximum number of messages.
     pub max: i32,
     /// How long the broker may wait for a message.
     pub hold: Duration,
-    /// The group in whose name it is done.
+    /// The consumer group to pull as.
     pub group: &'a str,
 }
 
 /// How a pull ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullStatus {
-    /// With messages.
+    /// Messages were found.
     Found,
     /// At the end of the queue.
     NothingNew,
-    /// Nothing in that stretch matches.
+    /// No message in the scanned range matches the filter.
     NothingMatches,
     /// The offset was outside of the queue. Continue at the returned one.
     OffsetMoved,
@@ -87,22 +89,22 @@ pub enum PullStatus {
 /// Answer of a pull.
 #[derive(Debug, Clone)]
 pub struct PulledMessages {
-    /// How it ended.
+    /// How the pull ended.
     pub status: PullStatus,
-    /// Where to go on.
+    /// The offset for the next pull.
     pub next_offset: i64,
     /// First offset of the queue.
     pub min_offset: i64,
-    /// One behind the last.
+    /// The offset after the last message of the queue.
     pub max_offset: i64,
     /// The messages.
     pub messages: Vec<Delivery>,
 }
 
 impl Admin {
-    /// A message by the broker's id (33).
+    /// Fetches a message by its offset id (33).
     pub async fn message_by_offset_id(&self, id: &str) -> Result<Delivery> {
-        let id = decode(id)?;
+        let id = parse_offset_id(id)?;
         let addr = self.broker_of_id(id).await;
         self.message_at(&addr, id.physical_offset).await
     }
@@ -156,7 +158,7 @@ impl Admin {
         self.query(lookup, true).await
     }
 
-    /// The messages of one broker that have a key, or with `unique` a producer's id (12).
+    /// Queries one broker for the messages with a key (12). With `unique`, the key is a unique id.
     #[doc(hidden)]
     pub async fn query_at(
         &self,
@@ -175,7 +177,7 @@ impl Admin {
         let request = Command::request_with(request::QUERY_MESSAGE, &header);
         let mut found = match self.call_long(addr, request).await {
             Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => Vec::new(),
-            answer => self.deliveries(answer?, None, 0, 0)?,
+            answer => self.decode_deliveries(answer?, None, 0, 0)?,
         };
         // The index compares only hashes.
         if unique {
@@ -191,26 +193,26 @@ impl Admin {
 
     async fn query(&self, lookup: MessageLookup<'_>, unique: bool) -> Result<Vec<Delivery>> {
         let brokers = self.brokers_of(lookup.topic).await?;
-        let asked = brokers
+        let requests = brokers
             .iter()
             .map(|(_, addr)| self.query_at(addr, lookup, unique));
         let mut all = Vec::new();
-        let mut failed = None;
-        for answer in join_all(asked).await {
+        let mut last_error = None;
+        for answer in join_all(requests).await {
             match answer {
                 Ok(found) => all.extend(found),
-                Err(error) => failed = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
         // If one broker cannot be reached, the results of the others are still returned.
-        if let (true, Some(error)) = (all.is_empty(), failed) {
+        if let (true, Some(error)) = (all.is_empty(), last_error) {
             return Err(error);
         }
         all.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));
         Ok(all)
     }
 
-    fn deliveries(
+    fn decode_deliveries(
         &self,
         answer: Command,
         queue: Option<&MessageQueue>,
@@ -253,20 +255,20 @@ impl Admin {
     }
 
     /// Pulls from a queue (11). Nothing is committed. Waits for as long as a quota holds messages back.
-    pub async fn pull_as(&self, wanted: PullRequest<'_>) -> Result<PulledMessages> {
-        let queue = wanted.queue;
+    pub async fn pull_as(&self, pull: PullRequest<'_>) -> Result<PulledMessages> {
+        let queue = pull.queue;
         let addr = self.core.master_or_slave(queue).await?;
-        let (kind, text) = match wanted.expression {
+        let (kind, text) = match pull.expression {
             Expression::Tags(tags) => ("TAG", tags),
             Expression::Sql(text) => ("SQL92", text),
         };
-        let hold = i64::try_from(wanted.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
-        let header_sent = PullMessageRequest {
-            consumer_group: wanted.group,
+        let hold = i64::try_from(pull.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
+        let request_header = PullMessageRequest {
+            consumer_group: pull.group,
             topic: &queue.topic,
             queue_id: queue.queue_id,
-            queue_offset: wanted.offset,
-            max_msg_nums: wanted.max,
+            queue_offset: pull.offset,
+            max_msg_nums: pull.max,
             sys_flag: sys_flag::pull::build(false, hold > 0, true, false, false),
             commit_offset: 0,
             suspend_timeout_millis: hold,
@@ -276,15 +278,16 @@ impl Admin {
             max_msg_bytes: None,
             bname: Some(&queue.broker_name),
         };
-        let timeout = self.timeout * 2 + wanted.hold.min(FOREVER);
+        let timeout = self.timeout * 2 + pull.hold.min(FOREVER);
         let answer = loop {
-            let request = Command::request_with(request::PULL_MESSAGE, &header_sent);
+            let request = Command::request_with(request::PULL_MESSAGE, &request_header);
             let answer = self.core.remoting.call(&addr, request, timeout).await;
             if answer.is_err() {
                 self.core.doubt_route(&queue.topic).await;
             }
             let answer = answer?;
-            // The broker has held the pull in vain. The caller would conclude that there are no messages.
+            // Repeat a pull that a quota has throttled: its empty answer would make the caller conclude that there are
+            // no messages.
             if RefusalKind::of(&answer) != Some(RefusalKind::Quota) {
                 break answer;
             }
@@ -305,11 +308,11 @@ impl Admin {
         let offsets: PullMessageResponse = header_of(&addr, &answer)?;
         let mut messages = match status {
             PullStatus::Found => {
-                self.deliveries(answer, Some(queue), offsets.min_offset, offsets.max_offset)?
+                self.decode_deliveries(answer, Some(queue), offsets.min_offset, offsets.max_offset)?
             }
             _ => Vec::new(),
         };
-        if let Expression::Tags(tags) = wanted.expression {
+        if let Expression::Tags(tags) = pull.expression {
             // Brokers only compare hashes of tags, so check the tags themselves.
             let expression = minimq_protocol::subscription::TagExpression::parse(Some(tags))
                 .map_err(|error| Error::invalid("tag expression", error.to_string()))?;
@@ -354,7 +357,7 @@ impl Admin {
         let header = ConsumerSendMsgBackRequest {
             offset: message.record().physical_offset(),
             group,
-            delay_level: SOONEST,
+            delay_level: MIN_DELAY_LEVEL,
             origin_msg_id: Some(&id),
             origin_topic: Some(message.topic()),
             unit_mode: false,
@@ -387,8 +390,8 @@ impl Admin {
             .await
     }
 
-    /// Has the broker check a half message again that it had given up (323). `id` is the id of the copy in the topic
-    /// for such messages.
+    /// Asks the broker to resume the transaction checks of a half message that had reached the check limit (323). `id`
+    /// identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;
         let addr = self.broker_of_id(message.record().message_id()).await;
@@ -406,7 +409,7 @@ impl Admin {
 }
 
 /// The address and commit-log offset in an offset message id.
-fn decode(id: &str) -> Result<OffsetId> {
+fn parse_offset_id(id: &str) -> Result<OffsetId> {
     id.parse().map_err(|_| {
         Error::invalid(
             "message id",

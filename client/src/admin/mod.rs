@@ -12,6 +12,7 @@ mod connections;
 mod consumption;
 pub(crate) mod deployed;
 mod dry_run;
+mod extensions;
 mod filters;
 mod groups;
 mod kv;
@@ -19,7 +20,6 @@ pub(crate) mod locate;
 mod messages;
 mod new_topic;
 mod offsets;
-mod own;
 mod preflight;
 mod quotas;
 mod receiving;
@@ -46,9 +46,9 @@ pub use access::AccessVersion;
 pub use consumption::{MessageTrack, TrackState};
 pub use deployed::{BrokerFilters, ClusterFilters, FilterChange};
 pub use dry_run::PlannedRequest;
+pub use extensions::ElectedMaster;
 pub use messages::{Expression, MessageLookup, PullRequest, PullStatus, PulledMessages};
 pub use offsets::QueueReset;
-pub use own::ElectedMaster;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
 use crate::core::{Core, ReadBody, body_of, succeeded};
@@ -84,7 +84,8 @@ pub struct Admin {
     timeout: Duration,
     /// For requests that any name server can answer.
     lookup_timeout: Duration,
-    plan: Option<Arc<dry_run::Plan>>,
+    /// `Some` in a dry run.
+    dry_run_log: Option<Arc<dry_run::DryRunLog>>,
 }
 
 impl Admin {
@@ -103,7 +104,7 @@ impl Admin {
             lookup_timeout: core.settings.request_timeout,
             core,
             timeout: Duration::from_secs(5),
-            plan: None,
+            dry_run_log: None,
         }
     }
 
@@ -116,7 +117,8 @@ impl Admin {
         self
     }
 
-    /// The name servers known. Once a gateway has answered, they are those behind it.
+    /// The addresses of the name servers. If the client connects through a gateway (the proxy's port) and it has
+    /// answered, these are the name servers behind it.
     pub fn name_servers(&self) -> Vec<String> {
         let servers = &self.core.name_servers;
         servers
@@ -133,15 +135,15 @@ impl Admin {
     }
 
     async fn call(&self, addr: &str, request: Command) -> Result<Command> {
-        if let Some(answer) = self.write_down(addr, &request) {
+        if let Some(answer) = self.record_if_dry_run(addr, &request) {
             return Ok(answer);
         }
         self.core.call(addr, request, self.timeout).await
     }
 
-    /// Sends a request that a broker forwards to a client, or that takes it long.
+    /// As `call`, with three times the timeout, for slow requests and those that a broker forwards to a client.
     async fn call_long(&self, addr: &str, request: Command) -> Result<Command> {
-        if let Some(answer) = self.write_down(addr, &request) {
+        if let Some(answer) = self.record_if_dry_run(addr, &request) {
             return Ok(answer);
         }
         self.core.call(addr, request, self.timeout * 3).await
@@ -152,7 +154,7 @@ impl Admin {
         body_of(addr, &self.call(addr, request).await?, read)
     }
 
-    /// As [`fetch`](Self::fetch), with the time of [`call_long`](Self::call_long).
+    /// As [`fetch`](Self::fetch), with the timeout of [`call_long`](Self::call_long).
     async fn fetch_long<T>(&self, addr: &str, request: Command, read: ReadBody<T>) -> Result<T> {
         body_of(addr, &self.call_long(addr, request).await?, read)
     }
@@ -171,13 +173,13 @@ impl Admin {
     }
 
     /// Sends a request to one of the name servers and parses the body of the answer.
-    async fn name_server<T>(&self, request: Command, read: ReadBody<T>) -> Result<T> {
+    async fn fetch_from_name_server<T>(&self, request: Command, read: ReadBody<T>) -> Result<T> {
         let (addr, answer) = self.call_name_server(request).await?;
         body_of(&addr, &answer, read)
     }
 
     /// Sends a request to every name server. Returns the last error.
-    async fn every_name_server(&self, request: Command) -> Result<()> {
+    async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
         let mut effects = Effects::None;
@@ -239,7 +241,7 @@ impl Admin {
 }
 
 /// An answer's body as text.
-fn text(addr: &str, answer: &Command) -> Result<String> {
+fn body_text(addr: &str, answer: &Command) -> Result<String> {
     String::from_utf8(answer.body.to_vec()).map_err(|error| Error::bad_answer(addr, error))
 }
 
@@ -258,7 +260,7 @@ pub(crate) fn masters<'a>(
 }
 
 /// `key=value` lines, the format of configurations in requests.
-fn lines(settings: &BTreeMap<String, String>) -> String {
+fn properties_text(settings: &BTreeMap<String, String>) -> String {
     settings
         .iter()
         .map(|(key, value)| format!("{key}={value}\n"))
@@ -274,7 +276,7 @@ impl std::fmt::Debug for Admin {
 }
 
 /// The error for a broker that has answered with success, but has not stored a setting.
-fn dropped(addr: &str, setting: &str) -> Error {
+fn unsupported_setting(addr: &str, setting: &str) -> Error {
     Error::Refused {
         addr: addr.to_owned(),
         code: minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED,

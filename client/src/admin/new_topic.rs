@@ -1,4 +1,6 @@
-//! Creates a topic from its name alone, and never changes one that exists.
+//! Implements `Client::create_topic`: creates a topic with default settings on each broker set (a master and its
+//! slaves), and never changes an existing topic. If the cluster has a catalog (cluster-wide configuration at the name
+//! servers), one request creates the topic everywhere; otherwise each master is asked.
 
 use std::time::Duration;
 
@@ -14,32 +16,33 @@ use crate::core::unless_refused;
 use crate::effects::Effects;
 use crate::error::{Error, Result};
 
-/// At each broker set, as with `mqadmin topic create`.
-const QUEUES: i32 = 8;
-const ROUTE_POLL: Duration = Duration::from_millis(20);
+/// The same default as in `mqadmin topic create`.
+const QUEUES_PER_SET: i32 = 8;
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Admin {
     pub(crate) async fn create_topic_unless_exists(&self, topic: &str) -> Result<()> {
         name::check_topic(topic)?;
-        if self.routed_sets(topic).await? > 0 {
+        if self.count_sets_in_route(topic).await? > 0 {
             return Ok(());
         }
         let (info, catalogs) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Without a catalog, a set that is away may have the topic, and would never get it otherwise.
-        if let Some(away) = sets
+        // Without a catalog, all sets must be up: a set that is down may already have the topic, and if not, it would
+        // never get it.
+        if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
             && (catalogs.is_empty() || masters.is_empty())
         {
             return Err(Error::NoMaster {
-                broker_name: away.clone(),
+                broker_name: unavailable.clone(),
             });
         }
         let config = TopicConfig {
-            read_queue_nums: QUEUES,
-            write_queue_nums: QUEUES,
+            read_queue_nums: QUEUES_PER_SET,
+            write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
@@ -57,14 +60,15 @@ impl Admin {
         routed.map_err(|error| Effects::Possible.error(error))
     }
 
-    /// A name server that has just started may not know a topic that the brokers have.
+    /// Asks the masters whether the topic exists, because a name server that has just started may not know it yet.
     async fn any_has_topic(&self, masters: &[(String, String)], topic: &str) -> Result<bool> {
         let request =
             Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic });
         for (_, addr) in masters {
             match self.call(addr, request.clone()).await {
                 Ok(_) => return Ok(true),
-                // Also from RocketMQ 4, which lacks this request, and for an account that may create topics but not read them.
+                // Treat a plain refusal as "not found". RocketMQ 4 also refuses, as it lacks this request, and so does
+                // a broker if the account may create topics but not read them.
                 Err(error @ Error::Refused { .. }) if error.refusal_kind().is_none() => {}
                 Err(error) => return Err(error),
             }
@@ -80,7 +84,7 @@ impl Admin {
     ) -> Result<usize> {
         let (_, addr) = masters.first().ok_or_else(Error::no_broker)?;
         match self.topic_entry(addr, &topic.topic_name).await {
-            // The sets that have it are away.
+            // The topic exists, but only on sets that are down.
             Ok(Some(_)) => return Ok(0),
             Err(error) if !error.is_access_failure() => return Err(error),
             _ => {}
@@ -96,22 +100,23 @@ impl Admin {
         Ok(running.len())
     }
 
-    async fn routed_sets(&self, topic: &str) -> Result<usize> {
+    async fn count_sets_in_route(&self, topic: &str) -> Result<usize> {
         let route = unless_refused(response::TOPIC_NOT_EXIST, self.topic_route(topic).await)?;
         Ok(route.map_or(0, |route| route.each_broker().count()))
     }
 
-    /// A send before all sets are in the route would choose another queue for its key than later ones.
+    /// Waits until the topic's route lists `sets` broker sets. With an incomplete route, a keyed send would choose
+    /// another queue than later sends with that key.
     async fn wait_for_route(&self, topic: &str, sets: usize) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
-        while self.routed_sets(topic).await? < sets {
+        while self.count_sets_in_route(topic).await? < sets {
             if Instant::now() >= deadline {
                 return Err(Error::Timeout {
                     what: format!("topic {topic} exists, but its brokers did not register it"),
                     after: self.timeout,
                 });
             }
-            sleep(ROUTE_POLL).await;
+            sleep(ROUTE_POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Offsets of queues and groups: reading, resetting, copying.
+//! Admin requests that read the offsets of queues, and read, reset or copy those of consumer groups. Numbers in
+//! parentheses are request codes.
 
 use std::collections::BTreeMap;
 
@@ -26,11 +27,11 @@ pub struct QueueReset {
     pub queue: MessageQueue,
     /// End of the queue.
     pub broker_offset: i64,
-    /// Offset of the group before; −1: none.
+    /// The group's offset before the reset, or −1 if it had none.
     pub consumer_offset: i64,
     /// Offset that belongs to the time given.
     pub timestamp_offset: i64,
-    /// Offset of the group now.
+    /// The group's offset after the reset.
     pub new_offset: i64,
 }
 
@@ -55,7 +56,7 @@ impl Admin {
     /// Store time of the first message of a queue, ms (32).
     pub async fn earliest_store_time(&self, queue: &MessageQueue) -> Result<i64> {
         let addr = self.core.master_or_slave(queue).await?;
-        let header_sent = GetEarliestMsgStoretimeRequest {
+        let request_header = GetEarliestMsgStoretimeRequest {
             topic: &queue.topic,
             queue_id: queue.queue_id,
             bname: Some(&queue.broker_name),
@@ -63,7 +64,7 @@ impl Admin {
         let answer = self
             .call(
                 &addr,
-                Command::request_with(request::GET_EARLIEST_MSG_STORETIME, &header_sent),
+                Command::request_with(request::GET_EARLIEST_MSG_STORETIME, &request_header),
             )
             .await?;
         Ok(header_of::<GetEarliestMsgStoretimeResponse>(&addr, &answer)?.timestamp)
@@ -196,13 +197,14 @@ impl Admin {
             -1 => broker_offset,
             _ => self.search_offset(queue, timestamp).await?,
         };
-        let moves = forward || consumer_offset.is_none_or(|now| timestamp_offset <= now);
-        let new_offset = if moves {
+        let should_move =
+            forward || consumer_offset.is_none_or(|current| timestamp_offset <= current);
+        let new_offset = if should_move {
             timestamp_offset
         } else {
             consumer_offset.unwrap_or(timestamp_offset)
         };
-        if moves {
+        if should_move {
             self.set_consumer_offset(&addr, group, queue, new_offset)
                 .await?;
         }

@@ -1,4 +1,5 @@
-//! Questions before a change that cannot be undone. They change nothing.
+//! Checks that tools run before an irreversible change: whether the account has permission, and which messages would
+//! expire. The checks change nothing. Numbers in parentheses are request codes.
 
 use std::collections::BTreeMap;
 
@@ -7,32 +8,33 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{PreviewExpiryRequest, PreviewExpiryResponse};
 
-use super::{Admin, lines};
+use super::{Admin, properties_text};
 use crate::core::header_of;
 use crate::error::{Error, Result};
 
-/// No topic can have this name.
-const NO_TOPIC: &str = "(access-check)";
+/// An invalid topic name. Deleting it tests the permission without deleting anything.
+const PROBE_TOPIC: &str = "(access-check)";
 
 impl Admin {
-    /// Fails if a name server refuses changes by this account. Brokers have accounts of their own, and may accept their part.
+    /// Fails if a name server refuses changes by this account. Brokers have separate accounts, so without this check a
+    /// change could succeed at the brokers and then fail at the name servers.
     #[doc(hidden)]
     pub async fn check_name_server_access(&self) -> Result<()> {
-        if self.plan.is_some() {
+        if self.dry_run_log.is_some() {
             return Ok(());
         }
         let servers = self.name_servers();
         let probes = servers
             .iter()
-            .map(|addr| self.delete_topic_at_name_server(addr, NO_TOPIC, None));
-        // One that is away must not block the others.
+            .map(|addr| self.delete_topic_at_name_server(addr, PROBE_TOPIC, None));
+        // Only refusals count: an unreachable name server must not block the change at the others.
         let mut answers = join_all(probes).await.into_iter();
         answers
             .find(|answer| answer.as_ref().err().and_then(Error::code).is_some())
             .unwrap_or(Ok(()))
     }
 
-    /// What these changes of a topic's attributes would let expire (31080).
+    /// Previews what would expire if these changes were made to a topic's attributes (31080).
     #[doc(hidden)]
     pub async fn preview_attributes(
         &self,
@@ -47,14 +49,15 @@ impl Admin {
         header_of(addr, &self.call_long(addr, request).await?)
     }
 
-    /// What these settings of a broker would let expire (31080).
+    /// Previews what would expire if the broker had these settings (31080).
     #[doc(hidden)]
     pub async fn preview_settings(
         &self,
         addr: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<PreviewExpiryResponse> {
-        let request = Command::request(request::PREVIEW_EXPIRY).with_body(lines(settings));
+        let request =
+            Command::request(request::PREVIEW_EXPIRY).with_body(properties_text(settings));
         header_of(addr, &self.call_long(addr, request).await?)
     }
 }

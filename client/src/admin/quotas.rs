@@ -1,4 +1,5 @@
-//! Quotas, which only mini-MQ's brokers have. Those of topics and groups are set as their attributes.
+//! Admin requests for quotas (rate limits), which only mini-MQ brokers support. Account quotas are set here; topic and
+//! group quotas are set as attributes of the topic or group. Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::QuotaList;

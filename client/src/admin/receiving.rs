@@ -1,4 +1,6 @@
-//! Groups that receive single messages: their figures, and the mode of stock consumers.
+//! Admin requests for receive mode (RocketMQ's POP), in which consumers acknowledge single messages instead of owning
+//! queues: per-queue stats, and switching RocketMQ's Java consumers to that mode. Numbers in parentheses are request
+//! codes.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -10,7 +12,8 @@ use crate::core::unless_refused;
 use crate::error::Result;
 
 impl Admin {
-    /// The queues from which a group receives, with what waits and what is in flight (31008). Only brokers of mini-MQ tell them.
+    /// The queues from which a group receives, with their counts of waiting and in-flight messages (31008). Only
+    /// mini-MQ brokers report these.
     pub async fn received_queues(&self, group: &str) -> Result<Vec<ReceivedQueue>> {
         let brokers = self.brokers_of_group(group).await?;
         let answers = join_all(
@@ -31,8 +34,9 @@ impl Admin {
         Ok(found.map(|found| found.queues).unwrap_or_default())
     }
 
-    /// Tells a broker how the stock Java consumers of a group get a topic, if they have `setClientRebalance(false)` (401). For `None` they
-    /// pull. Otherwise they receive, each from its own queues and those of so many other members; 0 means from all.
+    /// Sets how a group's Java consumers with `setClientRebalance(false)` consume a topic (401). If `share` is `None`,
+    /// they pull. With `Some(n)` they use receive mode, each from its own queues and those of `n` other members; 0
+    /// means all queues.
     pub async fn set_consume_mode(
         &self,
         addr: &str,
@@ -40,7 +44,7 @@ impl Admin {
         topic: &str,
         share: Option<i32>,
     ) -> Result<()> {
-        let wish = SetModeRequest {
+        let body = SetModeRequest {
             consumer_group: group.to_owned(),
             mode: share.map_or("PULL", |_| "POP").to_owned(),
             pop_share_queue_num: share.unwrap_or(0),
@@ -48,7 +52,7 @@ impl Admin {
         };
         self.call(
             addr,
-            Command::request(request::SET_MESSAGE_REQUEST_MODE).with_body(wish.to_wire()),
+            Command::request(request::SET_MESSAGE_REQUEST_MODE).with_body(body.to_wire()),
         )
         .await
         .map(drop)

@@ -1,4 +1,5 @@
-//! What is left at a broker set. Only brokers of mini-MQ know this request.
+//! The admin request that counts the data remaining on a broker set (a master and its slaves), so that tools can check
+//! whether the set or some of its queues can be removed. Only mini-MQ brokers support it.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -8,7 +9,8 @@ use super::Admin;
 use crate::error::Result;
 
 impl Admin {
-    /// What would be lost without this master's set, or without some of its queues (31125).
+    /// Counts what would be lost by removing the set of the master at `addr`, or the queues selected by `query`
+    /// (request code 31125).
     #[doc(hidden)]
     pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Remains> {
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());

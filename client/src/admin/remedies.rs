@@ -1,4 +1,6 @@
-//! Dead letters that are not handled yet, and the offset of one queue. Only brokers of mini-MQ know these requests.
+//! Admin requests for recovering from failed consumption: replaying or discarding dead letters, and moving a group's
+//! offset in one queue. A dead letter is *open* until it is replayed or discarded. Only mini-MQ brokers support these
+//! requests. Numbers in parentheses are request codes.
 
 use std::ops::Range;
 
@@ -10,7 +12,7 @@ use minimq_protocol::header::{
     MoveQueueOffsetRequest, ranges_of, ranges_text,
 };
 
-use super::{Admin, text};
+use super::{Admin, body_text};
 use crate::core::header_of;
 use crate::error::{Error, Result};
 
@@ -21,7 +23,7 @@ impl Admin {
         let request =
             Command::request_with(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group });
         let answer = self.call_long(addr, request).await?;
-        ranges_of(&text(addr, &answer)?)
+        ranges_of(&body_text(addr, &answer)?)
             .ok_or_else(|| Error::bad_answer(addr, "these are no ranges of offsets"))
     }
 
@@ -63,7 +65,8 @@ impl Admin {
         Ok(header_of::<HandleDeadLettersResponse>(addr, &answer)?.count)
     }
 
-    /// Moves a group in one queue, whether it runs or not (31007). Refused if the broker knows that the group is not at `from`.
+    /// Moves a group's offset in one queue, whether or not its consumers are running (31007). Refused if the broker
+    /// knows that the offset is not `from`.
     pub async fn move_queue_offset(
         &self,
         group: &str,

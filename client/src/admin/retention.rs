@@ -1,4 +1,5 @@
-//! Purges, and a broker's archive. Only brokers of mini-MQ know these requests.
+//! Admin requests that purge topics and manage a broker's archive, its long-term message storage in an object store or
+//! folder. Only mini-MQ brokers support them. Numbers in parentheses are request codes.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::Admin;
 use crate::core::{ReadBody, body_of, header_of};
 use crate::error::Result;
 
-/// The least time limit of a request for which the broker reads or lists its archive.
+/// Minimum timeout of a request for which the broker reads or lists its archive.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Admin {
@@ -36,7 +37,8 @@ impl Admin {
         Ok(header_of::<PurgeTopicResponse>(addr, &answer)?.count)
     }
 
-    /// The state of a broker's archive, with one topic or with all that have a time of their own (31071).
+    /// The state of a broker's archive, with details for `topic`, or for all topics that have their own retention time
+    /// (31071).
     pub async fn archive_status(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveStatus> {
         let mut fields = GetArchiveStatusRequest::default();
         fields.topic = topic;
@@ -69,7 +71,7 @@ impl Admin {
     /// Makes a master the owner of its archive, as is needed after a restore (31073). The former owner can then only read it.
     pub async fn adopt_archive(&self, addr: &str) -> Result<ArchiveAdoption> {
         let request = Command::request(request::ADOPT_ARCHIVE);
-        if self.write_down(addr, &request).is_some() {
+        if self.record_if_dry_run(addr, &request).is_some() {
             return Ok(ArchiveAdoption::default());
         }
         self.fetch_archive(addr, request, ArchiveAdoption::from_json)
@@ -88,15 +90,15 @@ impl Admin {
         let mut fields = ArchiveOrphansRequest::default();
         fields.remove = true;
         let request = Command::request_with(request::FIND_ARCHIVE_ORPHANS, &fields);
-        if self.write_down(addr, &request).is_some() {
+        if self.record_if_dry_run(addr, &request).is_some() {
             return self.archive_orphans(addr).await;
         }
         self.fetch_archive(addr, request, ArchiveOrphans::from_json)
             .await
     }
 
-    /// Brings back the expired messages of a topic that a master's archive still has, as far as the topic's time covers them (31075).
-    /// `hours` raises that time first.
+    /// Restores the expired messages of a topic that are still in a master's archive and within the topic's retention
+    /// time (31075). If `hours` is given, the retention time is raised to it first.
     pub async fn recover_expired(
         &self,
         addr: &str,
@@ -107,14 +109,14 @@ impl Admin {
         fields.topic = topic;
         fields.hours = hours;
         let request = Command::request_with(request::RECOVER_EXPIRED_MESSAGES, &fields);
-        if self.write_down(addr, &request).is_some() {
+        if self.record_if_dry_run(addr, &request).is_some() {
             return Ok(ArchiveRecovery::default());
         }
         self.fetch_archive(addr, request, ArchiveRecovery::from_json)
             .await
     }
 
-    /// Sends the request also in a dry run.
+    /// Sends an archive request with a long timeout, even in a dry run, and parses the answer.
     async fn fetch_archive<T>(&self, addr: &str, request: Command, read: ReadBody<T>) -> Result<T> {
         let timeout = self.timeout.max(ARCHIVE_TIMEOUT);
         body_of(addr, &self.core.call(addr, request, timeout).await?, read)

@@ -1,4 +1,5 @@
-//! Requests about the broker sets of a cluster that has a catalog.
+//! Admin requests for clusters with a catalog: the cluster-wide configuration that the name servers store and the
+//! brokers copy. A broker set is a master and its slaves. Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{ClusterInfo, TopicConfig};
@@ -31,13 +32,13 @@ impl Admin {
         Ok((info, clusters))
     }
 
-    /// How a broker stands to the catalog (31110).
+    /// A broker's report on its catalog membership (31110).
     pub async fn catalog_standing(&self, addr: &str) -> Result<MembershipReport> {
         let request = Command::request(request::GET_CATALOG_STANDING);
         self.fetch(addr, request, MembershipReport::from_json).await
     }
 
-    /// A master's settings as entries, and its copy of the catalog (31111).
+    /// A master's local settings in the form of catalog entries, and its copy of the catalog (31111).
     pub async fn settings_of_set(&self, addr: &str) -> Result<SetSettings> {
         let request = Command::request(request::GET_SET_SETTINGS);
         self.fetch_long(addr, request, SetSettings::from_json).await
@@ -52,7 +53,8 @@ impl Admin {
         unless_refused(response::TOPIC_NOT_EXIST, found)
     }
 
-    /// Changes a topic's attributes, and gives `sets` its queues and permission. Any master can be asked.
+    /// Creates or updates a topic on `sets` with the queue counts and permission in `topic`, and applies the changes in
+    /// `attributes`. `addr` can be any master.
     pub async fn place_topic(
         &self,
         addr: &str,
@@ -64,7 +66,8 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// Deletes a topic at all sets, also at those that are down. Any master can be asked. Returns what it has left undone.
+    /// Deletes a topic at all sets, including those that are down. `addr` can be any master. Returns the master's
+    /// description of any clean-up that it could not finish.
     pub async fn delete_topic_at_all_sets(
         &self,
         addr: &str,

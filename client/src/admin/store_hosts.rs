@@ -1,5 +1,5 @@
-//! Finds the broker that has a message. Its id holds the IP address and port that its master had at the time. That master may be gone, or
-//! be registered under a host name or a mapped port.
+//! Finds the broker that stores a message. The message's offset id contains its *store host*: the IP address and port
+//! of the master that stored it. That master may be gone, or be registered under a host name or a mapped port.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -8,14 +8,16 @@ use minimq_protocol::message_id::OffsetId;
 use super::Admin;
 use crate::dialling::has_broker_at;
 
-/// The registered address of the broker that an id names, or else of one that has the message.
+/// Returns the id's store host if it is a registered broker, or else the address of a registered broker that has the
+/// message.
 pub async fn registered_broker_of(admin: &Admin, id: OffsetId) -> Option<String> {
     let info = admin.cluster_info().await.ok()?;
     let store_host = id.host.to_string();
     if has_broker_at(&info, &store_host) {
         return Some(store_host);
     }
-    // The members of a set have the same log. Other sets have no message at that offset, or one with another id.
+    // Ask one member of each broker set, since a master and its slaves have the same log. The wrong sets have no
+    // message at that offset, or a message with another id.
     let mut answers = FuturesUnordered::new();
     for set in info.broker_addr_table.into_values() {
         answers.push(async move {
@@ -33,7 +35,8 @@ pub async fn registered_broker_of(admin: &Admin, id: OffsetId) -> Option<String>
 }
 
 impl Admin {
-    /// The address for requests about a message. An id also works without name servers.
+    /// The address for requests about a message. Falls back to the id's store host, so that lookups also work without
+    /// name servers.
     pub(super) async fn broker_of_id(&self, id: OffsetId) -> String {
         let registered = registered_broker_of(self, id).await;
         registered.unwrap_or_else(|| id.host.to_string())

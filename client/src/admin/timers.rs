@@ -1,4 +1,5 @@
-//! Timed messages that wait.
+//! Admin requests that list and recall timed messages: messages scheduled for later delivery that are not due yet.
+//! Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
@@ -28,7 +29,7 @@ impl Admin {
         Ok(all)
     }
 
-    /// As [`waiting_messages`](Self::waiting_messages), at one master. The topic has its namespace.
+    /// As [`waiting_messages`](Self::waiting_messages), at one master. `topic` must already include the namespace.
     pub async fn waiting_messages_at(
         &self,
         addr: &str,
@@ -36,8 +37,8 @@ impl Admin {
         key: Option<&str>,
         max: usize,
     ) -> Result<Vec<WaitingMessage>> {
-        let (mut messages, mut after) = (Vec::new(), Some((-1, -1)));
-        while let Some((after_timestamp, after_offset)) = after.filter(|_| messages.len() < max) {
+        let (mut messages, mut cursor) = (Vec::new(), Some((-1, -1)));
+        while let Some((after_timestamp, after_offset)) = cursor.filter(|_| messages.len() < max) {
             let max_num = i32::try_from(max - messages.len()).unwrap_or(i32::MAX);
             let header = GetWaitingMessagesRequest {
                 topic,
@@ -50,7 +51,7 @@ impl Admin {
             let list = self
                 .fetch_long(addr, request, WaitingMessageList::from_json)
                 .await?;
-            after = list.last_timestamp.zip(list.last_offset);
+            cursor = list.last_timestamp.zip(list.last_offset);
             messages.extend(list.messages);
         }
         Ok(messages)

@@ -1,4 +1,5 @@
-//! Topics: creating, deleting and listing them, and the ends of their queues.
+//! Admin requests that create, delete and list topics, and read the offset ranges of their queues. A "full" topic
+//! includes the attributes added by RocketMQ 5. Numbers in parentheses are request codes.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use minimq_protocol::header::{
 use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
 
-use super::{Admin, dropped, masters};
+use super::{Admin, masters, unsupported_setting};
 use crate::effects::Effects;
 use crate::error::{Error, Result};
 
@@ -53,24 +54,25 @@ impl Admin {
         topic: &TopicConfig,
         changes: &str,
     ) -> Result<Attributes> {
-        let wanted = attribute_changes(changes).map_err(|why| Error::invalid("attributes", why))?;
+        let requested =
+            attribute_changes(changes).map_err(|why| Error::invalid("attributes", why))?;
         self.send_topic(addr, topic, Some(changes)).await?;
-        if self.plan.is_some() {
+        if self.dry_run_log.is_some() {
             return Ok(Attributes::new());
         }
-        let kept = self
+        let stored = self
             .full_topics(addr)
             .await
             .map_err(|error| Effects::Possible.error(error))?
             .topic_config_table
             .remove(&topic.topic_name);
-        let kept = kept
-            .and_then(|kept| kept.extras.attributes)
+        let stored = stored
+            .and_then(|stored| stored.extras.attributes)
             .unwrap_or_default();
-        let mut added = wanted.keys().filter_map(|key| key.strip_prefix('+'));
-        match added.find(|key| !kept.contains_key(*key)) {
-            Some(key) => Err(dropped(addr, key)),
-            None => Ok(kept),
+        let mut added = requested.keys().filter_map(|key| key.strip_prefix('+'));
+        match added.find(|key| !stored.contains_key(*key)) {
+            Some(key) => Err(unsupported_setting(addr, key)),
+            None => Ok(stored),
         }
     }
 
@@ -90,10 +92,14 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
-        let Some((key, _)) = attributes.clone().next().filter(|_| self.plan.is_none()) else {
+        let Some((key, _)) = attributes
+            .clone()
+            .next()
+            .filter(|_| self.dry_run_log.is_none())
+        else {
             return Ok(());
         };
-        // Brokers that keep attributes also know the request for one topic.
+        // Detect attribute support: brokers that store attributes also support `GET_TOPIC_CONFIG`.
         let request =
             Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", &topic.topic_name);
         match self.call(addr, request).await {
@@ -101,7 +107,7 @@ impl Admin {
                 if error.code()
                     == Some(minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED) =>
             {
-                Err(dropped(addr, key))
+                Err(unsupported_setting(addr, key))
             }
             answer => answer
                 .map(drop)
@@ -149,7 +155,8 @@ impl Admin {
         self.delete_topic_with_trouble(addr, topic).await.map(drop)
     }
 
-    /// As [`Admin::delete_topic_at_broker`]. Returns what the broker still has to do, such as to tell its archive.
+    /// As [`Admin::delete_topic_at_broker`]. Returns the broker's description of any unfinished clean-up, such as
+    /// recording the deletion in its archive.
     #[doc(hidden)]
     pub async fn delete_topic_with_trouble(
         &self,
@@ -161,7 +168,7 @@ impl Admin {
             &DeleteTopicRequest { topic },
         );
         let answer = self.call(addr, request).await?;
-        // A slave answers with success for the sake of stock tools, but deletes nothing.
+        // A slave answers with success for compatibility with RocketMQ's tools, but deletes nothing.
         if RefusalKind::of(&answer) == Some(RefusalKind::NotMaster) {
             return Err(Error::Refused {
                 addr: addr.to_owned(),
@@ -211,14 +218,14 @@ impl Admin {
     /// The topics that belong to the system, according to the name server (304): the names of clusters and brokers.
     /// Also contains the address of one broker.
     pub async fn system_topics(&self) -> Result<TopicList> {
-        self.name_server(
+        self.fetch_from_name_server(
             Command::request(request::GET_SYSTEM_TOPIC_LIST_FROM_NS),
             TopicList::from_json,
         )
         .await
     }
 
-    /// Unit topics (311).
+    /// Topics that have RocketMQ's "unit" system flag (311).
     pub async fn unit_topics(&self) -> Result<Vec<String>> {
         self.topic_list(request::GET_UNIT_TOPIC_LIST).await
     }
@@ -236,7 +243,7 @@ impl Admin {
 
     async fn topic_list(&self, code: i32) -> Result<Vec<String>> {
         Ok(self
-            .name_server(Command::request(code), TopicList::from_json)
+            .fetch_from_name_server(Command::request(code), TopicList::from_json)
             .await?
             .topic_list)
     }
@@ -248,7 +255,7 @@ impl Admin {
             &GetTopicsByClusterRequest { cluster },
         );
         Ok(self
-            .name_server(request, TopicList::from_json)
+            .fetch_from_name_server(request, TopicList::from_json)
             .await?
             .topic_list)
     }
@@ -302,14 +309,14 @@ impl Admin {
     pub async fn clusters_of_topic(&self, topic: &str) -> Result<BTreeSet<String>> {
         let info = self.cluster_info().await?;
         let route = self.topic_route(topic).await?;
-        let holds = |names: &Vec<String>| {
+        let has_topic = |names: &Vec<String>| {
             let mut brokers = route.data.broker_datas.iter();
             brokers.any(|broker| names.contains(&broker.broker_name))
         };
         Ok(info
             .cluster_addr_table
             .into_iter()
-            .filter(|(_, names)| holds(names))
+            .filter(|(_, names)| has_topic(names))
             .map(|(cluster, _)| cluster)
             .collect())
     }
@@ -319,7 +326,8 @@ impl Admin {
         masters_in(&self.cluster_info().await?, cluster)
     }
 
-    /// Fails while there is no master, because a change would then reach nobody.
+    /// The masters to which a cluster-wide change must be sent, as (broker name, address). Fails if there is none,
+    /// because the change would have no effect.
     pub(super) async fn masters_to_change(&self, cluster: &str) -> Result<Vec<(String, String)>> {
         let info = self.cluster_info().await?;
         if info.cluster_addr_table.is_empty() {

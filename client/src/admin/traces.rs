@@ -8,12 +8,12 @@ use crate::clock::now_ms;
 use crate::error::Result;
 use crate::trace::{FIELD, RECORD, record};
 
-/// Limit of the records read from a trace message, and of the fields read from a record.
+/// Maximum number of records read from one trace message.
 const MAX_RECORDS: usize = 100_000;
 /// Limit of the trace messages that one broker returns.
-const MAX_FOUND: i32 = 64;
+const MAX_TRACE_MESSAGES: i32 = 64;
 
-/// A send.
+/// The trace of one send of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SendTrace {
     /// Producer group.
@@ -62,7 +62,7 @@ impl SendTrace {
     }
 }
 
-/// A consumption.
+/// The trace of one delivery of a message to a handler.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsumeTrace {
     /// Consumer group.
@@ -73,9 +73,9 @@ pub struct ConsumeTrace {
     pub time: i64,
     /// How long it took in ms; −1 if no end was recorded.
     pub cost_ms: i64,
-    /// Whether the handler was content.
+    /// Whether the handler succeeded.
     pub success: bool,
-    /// Failed deliveries before.
+    /// The number of earlier failed deliveries.
     pub retries: i32,
 }
 
@@ -95,7 +95,7 @@ impl Admin {
             .messages_by_key(MessageLookup {
                 topic: trace_topic,
                 key: id,
-                max: MAX_FOUND,
+                max: MAX_TRACE_MESSAGES,
                 begin_ms: 0,
                 end_ms: now_ms(),
             })
@@ -112,13 +112,13 @@ impl Admin {
 pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str) -> MessageTrace {
     let mut trace = MessageTrace::default();
     // The start and the end of a consumption are two records with the same request id.
-    let mut begun: BTreeMap<String, ConsumeTrace> = BTreeMap::new();
+    let mut started: BTreeMap<String, ConsumeTrace> = BTreeMap::new();
     let mut ended: BTreeMap<String, (i64, bool)> = BTreeMap::new();
     for (body, host) in bodies {
         for record in body.split(RECORD).take(MAX_RECORDS) {
             let fields: Vec<&str> = record.split(FIELD).collect();
-            let text = |at: usize| fields.get(at).copied().unwrap_or_default();
-            let number = |at: usize| text(at).parse::<i64>().unwrap_or(0);
+            let text = |index: usize| fields.get(index).copied().unwrap_or_default();
+            let number = |index: usize| text(index).parse::<i64>().unwrap_or(0);
             match text(0) {
                 "Pub" if text(5) == id => {
                     // Later versions append further fields.
@@ -136,7 +136,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
                     });
                 }
                 "SubBefore" if text(5) == id => {
-                    begun.insert(
+                    started.insert(
                         text(4).to_owned(),
                         ConsumeTrace {
                             group: text(3).to_owned(),
@@ -156,11 +156,11 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
         }
     }
     for (request, (cost_ms, success)) in ended {
-        if let Some(one) = begun.get_mut(&request) {
-            (one.cost_ms, one.success) = (cost_ms, success);
+        if let Some(consumption) = started.get_mut(&request) {
+            (consumption.cost_ms, consumption.success) = (cost_ms, success);
         }
     }
-    trace.consumptions = begun.into_values().collect();
+    trace.consumptions = started.into_values().collect();
     trace
         .consumptions
         .sort_by(|a, b| (a.time, &a.group).cmp(&(b.time, &b.group)));
@@ -227,7 +227,14 @@ mod tests {
         let shown: Vec<_> = trace
             .consumptions
             .iter()
-            .map(|one| (one.group.as_str(), one.cost_ms, one.success, one.retries))
+            .map(|consumption| {
+                (
+                    consumption.group.as_str(),
+                    consumption.cost_ms,
+                    consumption.success,
+                    consumption.retries,
+                )
+            })
             .collect();
         assert_eq!(shown, [("CG", 9, true, 2), ("CG2", -1, false, 0)]);
         let written = send.record("ID1", "OFF", 5);

@@ -1,4 +1,5 @@
-//! The lag of all groups and the size of all topics, in one request each. Only brokers of mini-MQ know them.
+//! Admin requests that fetch the lag of all groups, or the size of all topics, in a single round trip. Only mini-MQ
+//! brokers support them. Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;

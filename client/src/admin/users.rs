@@ -1,5 +1,6 @@
-//! Users and policies of ACL 2.0 at brokers. A change at any member of a mini-MQ broker set reaches the whole set.
-//! RocketMQ, and mini-MQ up to 0.1.3, need it at every master and every slave.
+//! Admin requests for the users and policies of ACL 2.0. A change made at any member of a mini-MQ broker set (a master
+//! and its slaves) reaches the whole set. With RocketMQ, and mini-MQ up to 0.1.3, it must be made at every master and
+//! slave. Numbers in parentheses are request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};
@@ -14,13 +15,13 @@ use super::Admin;
 use crate::core::body_of;
 use crate::error::Result;
 
-fn about_user(code: i32, name: &str) -> Command {
+fn user_request(code: i32, name: &str) -> Command {
     let mut header = UserRequest::default();
     header.username = Some(name);
     Command::request_with(code, &header)
 }
 
-fn about_subject(subject: &str) -> AclRequest<'_> {
+fn subject_header(subject: &str) -> AclRequest<'_> {
     let mut header = AclRequest::default();
     header.subject = Some(subject);
     header
@@ -40,24 +41,24 @@ impl Admin {
     }
 
     async fn put_user(&self, addr: &str, code: i32, mut user: UserInfo) -> Result<()> {
-        // The requests of a dry run are there to be printed.
-        if self.plan.is_some() {
+        // Mask the password, because the requests of a dry run get printed.
+        if self.dry_run_log.is_some() {
             user.password = user.password.map(|_| "******".to_owned());
         }
-        let request = about_user(code, &user.username).with_body(user.to_wire());
+        let request = user_request(code, &user.username).with_body(user.to_wire());
         self.call(addr, request).await.map(drop)
     }
 
     /// Deletes a user and its policies, if it exists (3003).
     pub async fn delete_user(&self, addr: &str, name: &str) -> Result<()> {
-        self.call(addr, about_user(request::AUTH_DELETE_USER, name))
+        self.call(addr, user_request(request::AUTH_DELETE_USER, name))
             .await
             .map(drop)
     }
 
     /// One user (3004). mini-MQ leaves the password out.
     pub async fn user(&self, addr: &str, name: &str) -> Result<Option<UserInfo>> {
-        self.optional_body(addr, about_user(request::AUTH_GET_USER, name))
+        self.fetch_optional(addr, user_request(request::AUTH_GET_USER, name))
             .await
     }
 
@@ -66,7 +67,10 @@ impl Admin {
         let mut header = ListUsersRequest::default();
         header.filter = filter;
         let request = Command::request_with(request::AUTH_LIST_USER, &header);
-        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+        Ok(self
+            .fetch_optional(addr, request)
+            .await?
+            .unwrap_or_default())
     }
 
     /// All users with their passwords, for a copy to another broker (3005). It needs a Super user.
@@ -74,12 +78,16 @@ impl Admin {
         let mut header = ListUsersRequest::default();
         header.reveal = Some(REVEAL_PASSWORDS);
         let request = Command::request_with(request::AUTH_LIST_USER, &header);
-        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+        Ok(self
+            .fetch_optional(addr, request)
+            .await?
+            .unwrap_or_default())
     }
 
     /// Adds entries to a user's policies (3007). Each replaces the entry for the same resource in the same policy.
     pub async fn update_acl(&self, addr: &str, acl: &AclInfo) -> Result<()> {
-        let request = Command::request_with(request::AUTH_UPDATE_ACL, &about_subject(&acl.subject));
+        let request =
+            Command::request_with(request::AUTH_UPDATE_ACL, &subject_header(&acl.subject));
         self.call(addr, request.with_body(acl.to_wire()))
             .await
             .map(drop)
@@ -87,7 +95,7 @@ impl Admin {
 
     /// Removes all entries of a subject such as `User:billing` (3008).
     pub async fn delete_acl(&self, addr: &str, subject: &str) -> Result<()> {
-        let request = Command::request_with(request::AUTH_DELETE_ACL, &about_subject(subject));
+        let request = Command::request_with(request::AUTH_DELETE_ACL, &subject_header(subject));
         self.call(addr, request).await.map(drop)
     }
 
@@ -99,7 +107,7 @@ impl Admin {
         policy_type: &str,
         resource: &str,
     ) -> Result<()> {
-        let mut header = about_subject(subject);
+        let mut header = subject_header(subject);
         header.policy_type = Some(policy_type);
         header.resource = Some(resource);
         self.call(
@@ -112,8 +120,8 @@ impl Admin {
 
     /// The policies of a subject (3009). `None` if it has no entry.
     pub async fn acl(&self, addr: &str, subject: &str) -> Result<Option<AclInfo>> {
-        let request = Command::request_with(request::AUTH_GET_ACL, &about_subject(subject));
-        self.optional_body(addr, request).await
+        let request = Command::request_with(request::AUTH_GET_ACL, &subject_header(subject));
+        self.fetch_optional(addr, request).await
     }
 
     /// The entries whose subject and resource contain these texts (3010).
@@ -127,7 +135,10 @@ impl Admin {
         header.subject_filter = subject_filter;
         header.resource_filter = resource_filter;
         let request = Command::request_with(request::AUTH_LIST_ACL, &header);
-        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+        Ok(self
+            .fetch_optional(addr, request)
+            .await?
+            .unwrap_or_default())
     }
 
     /// Whether a user or account may take an action such as `Pub` on a resource such as `Topic:Orders`, and by which rule
@@ -149,8 +160,12 @@ impl Admin {
         self.fetch(addr, request, AccessVerdict::from_json).await
     }
 
-    /// For requests whose answer has no body if nothing is found.
-    async fn optional_body<T: FromValue>(&self, addr: &str, request: Command) -> Result<Option<T>> {
+    /// Sends a request and parses the answer's body. Returns `None` for an empty body, which means "not found".
+    async fn fetch_optional<T: FromValue>(
+        &self,
+        addr: &str,
+        request: Command,
+    ) -> Result<Option<T>> {
         let answer = self.call(addr, request).await?;
         if answer.body.is_empty() {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! What a group's attached filter says of one message. Brokers keep no verdicts, so the filter runs again.
+//! Determines whether the filter attached to a consumer group at the brokers keeps or drops a given message, for
+//! message tracking. Brokers do not store past filter results, so the broker is asked to run the filter again.
 
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::response;
@@ -8,20 +9,20 @@ use minimq_protocol::name::RETRY_PREFIX;
 use minimq_protocol::properties::name::RETRY_TOPIC;
 
 use super::Admin;
-use super::consumption::FoundSet;
-use super::deployed::about_attachment;
+use super::consumption::BrokerSetLookup;
+use super::deployed::attachment_request;
 use crate::Delivery;
 use crate::error::Result;
 
-pub(super) struct Verdict {
-    /// Whether the filter has let the group get the message, or will. `None` if that is not certain.
+pub(super) struct FilterVerdict {
+    /// Whether the filter lets the message through to the group. `None` if that cannot be determined.
     pub(super) is_delivered: Option<bool>,
     /// Whether the filter fails on the message, and its policy then blocks the queue.
     pub(super) blocks_queue: bool,
     pub(super) explanation: String,
 }
 
-impl Verdict {
+impl FilterVerdict {
     fn uncertain(explanation: String) -> Self {
         Self {
             is_delivered: None,
@@ -32,28 +33,29 @@ impl Verdict {
 }
 
 impl Admin {
-    /// `None` if the group has no filter for the message.
-    pub(super) async fn verdict(
+    /// Runs the group's filter on a message stored in the broker set `set`. `None` if the group has no filter for the
+    /// message.
+    pub(super) async fn filter_verdict(
         &self,
         message: &Delivery,
-        set: &FoundSet,
+        set: &BrokerSetLookup,
         group: &str,
-    ) -> Option<Verdict> {
-        match self.ask_for_verdict(message, set, group).await {
+    ) -> Option<FilterVerdict> {
+        match self.fetch_verdict(message, set, group).await {
             Ok(verdict) => verdict,
             Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => None,
-            Err(error) => Some(Verdict::uncertain(format!(
+            Err(error) => Some(FilterVerdict::uncertain(format!(
                 "cannot tell whether a filter drops the message: {error}"
             ))),
         }
     }
 
-    async fn ask_for_verdict(
+    async fn fetch_verdict(
         &self,
         message: &Delivery,
-        set: &FoundSet,
+        set: &BrokerSetLookup,
         group: &str,
-    ) -> Result<Option<Verdict>> {
+    ) -> Result<Option<FilterVerdict>> {
         let record = message.record();
         let topic = record
             .properties()
@@ -75,13 +77,14 @@ impl Admin {
             .map(Some)
     }
 
+    /// Asks the broker at `addr` for a trial run of the attached filter on the message.
     pub(super) async fn try_filter(
         &self,
         addr: &str,
         attachment: &FilterAttachment,
         message: &Delivery,
-    ) -> Result<Verdict> {
-        let request = about_attachment(&attachment.group, &attachment.topic)
+    ) -> Result<FilterVerdict> {
+        let request = attachment_request(&attachment.group, &attachment.topic)
             .with_ext(TRIAL, "true")
             .with_body(message.record().clone().into_raw());
         let answer = self.call(addr, request).await?;
@@ -103,15 +106,15 @@ impl Admin {
         };
         let explanation = format!("the group's filter {} {action}", attachment.filter());
         if attachment.attached_timestamp > message.stored_ms() {
-            let verdict = Verdict::uncertain(format!(
+            let verdict = FilterVerdict::uncertain(format!(
                 "{explanation}. It was attached after the message was stored, so the group may have passed the message before"
             ));
-            return Ok(Verdict {
+            return Ok(FilterVerdict {
                 blocks_queue,
                 ..verdict
             });
         }
-        Ok(Verdict {
+        Ok(FilterVerdict {
             is_delivered,
             blocks_queue,
             explanation,

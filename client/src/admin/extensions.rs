@@ -1,5 +1,6 @@
-//! Requests that only mini-MQ has (31000 and up): damaged records, differing subscriptions, waiting pulls and locks
-//! at a broker, the statistics of a filter server, and the election of a master.
+//! Admin requests that mini-MQ adds to RocketMQ's protocol: master election, backup reads, and diagnostics (corrupt
+//! records, mismatched subscriptions, long polls, queue locks and filter statistics). Numbers in parentheses are
+//! request codes.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -15,19 +16,20 @@ use crate::error::Result;
 /// A slave that has become master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ElectedMaster {
-    /// How it answers sends: `SYNC_MASTER` or `ASYNC_MASTER`.
+    /// The new master's role: `SYNC_MASTER` or `ASYNC_MASTER`.
     pub broker_role: String,
-    /// Where its log goes on.
+    /// The end offset of the new master's commit log.
     pub log_end: i64,
-    /// The master before; `None` if the slave knew none, or was master already.
+    /// The previous master. `None` if the elected broker knew none, or was already master.
     pub old_master: Option<String>,
-    /// Whether the master before has handed over and is a slave now. Otherwise it will be told once it is heard.
+    /// Whether the previous master has handed over and is now a slave. Otherwise it is notified when it is reachable
+    /// again.
     pub handed_over: bool,
 }
 
 impl Admin {
-    /// Makes a slave master (31022). With `force` even if its master is there and does not hand over, or another slave has
-    /// more messages.
+    /// Promotes the slave at `addr` to master (31022). With `force`, does so even if the current master is alive and
+    /// does not hand over, or another slave has more messages.
     pub async fn elect_master(&self, addr: &str, force: bool) -> Result<ElectedMaster> {
         let request = Command::request_with(request::ELECT_MASTER, &ElectMasterRequest { force });
         let answer = self.call_long(addr, request).await?;
@@ -40,13 +42,13 @@ impl Admin {
         })
     }
 
-    /// Sends one of the requests 31041 to 31043. They change nothing, so a dry run sends them too.
+    /// Sends one of the backup requests (31041 to 31043). They are read-only, so a dry run sends them too.
     #[doc(hidden)]
     pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
         self.core.call(addr, request, self.timeout * 6).await
     }
 
-    /// Damaged parts of a broker's log, which are never returned to consumers (31000).
+    /// Corrupt parts of a broker's commit log, which are never returned to consumers (31000).
     pub async fn damaged_records(&self, addr: &str) -> Result<DamagedRecordList> {
         let request = Command::request(request::GET_DAMAGED_RECORDS);
         self.fetch_long(addr, request, DamagedRecordList::from_json)
