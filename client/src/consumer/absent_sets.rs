@@ -1,5 +1,6 @@
-//! Reports the broker sets that have vanished from a topic's route. Their queues go with them, so no pull or receive fails any more,
-//! although their messages are out of reach.
+//! Reports a consumer health problem for each broker set (a master and its slaves) that has disappeared from a topic's
+//! route. The set's queues disappear with it, so no request fails, and nothing else would show that its messages are
+//! unreachable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,23 +8,25 @@ use std::sync::Arc;
 use minimq_protocol::body::ClusterInfo;
 use parking_lot::Mutex;
 
-use super::health::{Health, Indicator};
+use super::health::{Health, HealthIndicator};
 use super::status::ConsumerPart;
 use crate::error::Error;
 use crate::route::Route;
 
 enum Presence {
     InRoute,
-    Absent(Indicator),
+    /// The problem is reported until the indicator is dropped.
+    Absent(HealthIndicator),
 }
 
 /// The sets that one topic has had in its route, by name.
 #[derive(Default)]
-pub(super) struct TopicSets(Mutex<BTreeMap<String, Presence>>);
+pub(super) struct TopicBrokerSets(Mutex<BTreeMap<String, Presence>>);
 
-impl TopicSets {
-    /// Call it before the queues of a set are given up, so that the consumer does not look ready in between.
-    pub(super) fn note_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
+impl TopicBrokerSets {
+    /// Reports the sets that `route` no longer lists. Call this before releasing their queues, so that the consumer
+    /// does not briefly appear healthy.
+    pub(super) fn record_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
         let routed = Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));
         let mut sets = self.0.lock();
         for (set, presence) in sets.iter_mut() {
@@ -43,16 +46,17 @@ impl TopicSets {
         );
     }
 
-    pub(super) fn lacks_any(&self) -> bool {
+    pub(super) fn has_absent_set(&self) -> bool {
         self.0
             .lock()
             .values()
             .any(|presence| matches!(presence, Presence::Absent(_)))
     }
 
-    /// Keeps reporting the sets that the name servers miss too. Any other has only given up the topic, or has left for good.
-    pub(super) fn compare_with(&self, cluster: &ClusterInfo) {
-        let is_missed = |set: &String| {
+    /// Keeps reporting the absent sets that the name servers also consider down, and forgets the others: those have
+    /// only stopped hosting the topic, or have left the cluster permanently.
+    pub(super) fn reconcile_with(&self, cluster: &ClusterInfo) {
+        let is_down = |set: &String| {
             !cluster.broker_addr_table.contains_key(set)
                 && cluster
                     .cluster_addr_table
@@ -61,8 +65,8 @@ impl TopicSets {
         };
         self.0.lock().retain(|set, presence| match presence {
             Presence::InRoute => true,
-            Presence::Absent(indicator) if is_missed(set) => {
-                indicator.fails(&Error::broker_not_found(set));
+            Presence::Absent(indicator) if is_down(set) => {
+                indicator.report_failure(&Error::broker_not_found(set));
                 true
             }
             Presence::Absent(_) => false,

@@ -1,25 +1,26 @@
-//! One limit for the bytes of all message bodies that a consumer holds.
+//! The memory budget of a consumer: one limit, shared by all its queues, on the bytes of the message bodies that it
+//! holds. Fetching waits while the budget is used up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-pub(super) struct Budget {
+pub(super) struct MemoryBudget {
     limit: usize,
     used: AtomicUsize,
     freed: Notify,
-    /// Those who wait for a reservation take turns.
-    turn: tokio::sync::Mutex<()>,
+    /// Serialises `reserve`, so that waiters are served in order.
+    reservation_lock: tokio::sync::Mutex<()>,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(super) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit,
             used: AtomicUsize::new(0),
             freed: Notify::new(),
-            turn: tokio::sync::Mutex::default(),
+            reservation_lock: tokio::sync::Mutex::default(),
         })
     }
 
@@ -27,22 +28,22 @@ impl Budget {
         self.used.load(SeqCst)
     }
 
-    pub(super) fn free(&self) -> usize {
+    pub(super) fn available(&self) -> usize {
         self.limit.saturating_sub(self.used())
     }
 
     /// Counts bytes, even if they exceed the limit: the size of a compressed body is known only after unpacking it.
-    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> MemoryCharge {
         self.used.fetch_add(bytes, SeqCst);
-        Charge {
+        MemoryCharge {
             budget: self.clone(),
             bytes,
         }
     }
 
     /// Waits until some of the budget is free, and then counts these bytes.
-    pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Charge {
-        let _turn = self.turn.lock().await;
+    pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> MemoryCharge {
+        let _guard = self.reservation_lock.lock().await;
         self.wait_for_room().await;
         self.charge(bytes)
     }
@@ -50,7 +51,7 @@ impl Budget {
     pub(super) async fn wait_for_room(&self) {
         loop {
             let freed = self.freed.notified();
-            if self.free() > 0 {
+            if self.available() > 0 {
                 return;
             }
             freed.await;
@@ -58,18 +59,18 @@ impl Budget {
     }
 }
 
-/// Bytes that count until this is dropped.
-pub(super) struct Charge {
-    budget: Arc<Budget>,
+/// Bytes that count against the budget until this guard is dropped.
+pub(super) struct MemoryCharge {
+    budget: Arc<MemoryBudget>,
     bytes: usize,
 }
 
-impl Charge {
+impl MemoryCharge {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn set(&mut self, bytes: usize) {
+    pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {
             self.budget.used.fetch_add(bytes - before, SeqCst);
@@ -79,8 +80,8 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
-        self.set(0);
+        self.resize(0);
     }
 }

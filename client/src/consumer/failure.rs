@@ -1,18 +1,26 @@
-//! Turns what a handler has returned into outcomes, and notes the text of its error in the messages.
+//! Converts the return value of an application's handler into an outcome (done, retry or reject) for each message. The
+//! text of a returned error is recorded in the messages, for their retries and dead letters.
 
 use std::sync::Arc;
 
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Converts what a handler has returned for these messages. Also returns those whose decoding is the error.
+/// Converts the handler's `output`. Also returns the indexes of the messages whose decode error (from `Delivery::json`)
+/// the handler has returned.
 fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
-    // Errors of any type may wrap that of the decoding. If it still exists, the handler has returned it, and not dealt with it.
-    let reason = |(at, message): (usize, &Delivery)| {
+    // The handler may have wrapped the decode error in any other type. The error shares the `Arc` of its reason, so a
+    // second reference shows that the error is still alive: the handler has returned it rather than handled it.
+    let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_undecodable()?;
-        Some((at, Arc::strong_count(&reason) > 1, reason))
+        Some((index, Arc::strong_count(&reason) > 1, reason))
     };
-    let reasons: Vec<_> = messages.iter().enumerate().filter_map(reason).collect();
+    let reasons: Vec<_> = messages
+        .iter()
+        .enumerate()
+        .filter_map(decode_error_of)
+        .collect();
+    // If `output` is an error, the conversion leaves its text in this thread-local.
     CONVERTED.set(None);
     let outcome = output.into();
     let Some(text) = CONVERTED.take() else {
@@ -20,17 +28,17 @@ fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     };
     messages.iter().for_each(|message| message.explain(&text));
     let mut undecodable = Vec::new();
-    for (at, is_returned, reason) in reasons {
+    for (index, is_returned, reason) in reasons {
         if text.contains(&*reason) {
-            undecodable.push(at);
+            undecodable.push(index);
         } else if is_returned {
-            messages[at].explain(format_args!("{text}: {reason}"));
-            undecodable.push(at);
+            messages[index].explain(format_args!("{text}: {reason}"));
+            undecodable.push(index);
         }
     }
     if !undecodable.is_empty() {
-        for at in (0..messages.len()).filter(|at| !undecodable.contains(at)) {
-            messages[at].explain(format_args!(
+        for index in (0..messages.len()).filter(|index| !undecodable.contains(index)) {
+            messages[index].explain(format_args!(
                 "another message of its batch has failed: {text}"
             ));
         }
@@ -45,14 +53,14 @@ pub(super) fn outcomes(messages: &[Delivery], output: impl Into<Outcomes>) -> Ou
     if undecodable.is_empty() {
         return outcomes;
     }
-    let outcome = |at| match undecodable.contains(&at) {
+    let outcome = |index| match undecodable.contains(&index) {
         true => Outcome::Reject,
-        false => outcomes.of(at),
+        false => outcomes.get(index),
     };
     Outcomes::Each((0..messages.len()).map(outcome).collect())
 }
 
-/// The same for an ordered handler.
+/// The outcome of an ordered handler. A message whose body cannot be decoded is rejected.
 pub(super) fn ordered_outcome(
     message: Delivery,
     output: impl Into<OrderedOutcome>,

@@ -1,4 +1,5 @@
-//! Looks for messages that the group misses although no request of this member fails.
+//! Background health checks for two cases in which a consumer group misses messages although no request fails: a broker
+//! set (a master and its slaves) has left a topic's route, or the members have different subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,44 +17,45 @@ use crate::admin::Admin;
 use crate::error::Error;
 use crate::rebalance::Allocation;
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Asks the name servers about the sets that have left a route. Never returns.
+/// Periodically asks the name servers whether the sets that have left a route are still down. Never returns.
 pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     let core = &membership.core;
     let admin = Admin::new(core.clone());
     loop {
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let mut topics = membership.topics();
-        topics.retain(|topic| topic.sets.lacks_any());
+        topics.retain(|topic| topic.broker_sets.has_absent_set());
         if !topics.is_empty()
             && let Ok((cluster, _)) = admin.cluster_info_with_catalogs().await
         {
             for topic in topics {
-                // A set that is back has to be in the route before its problem ends.
+                // Refresh the route first: a set that is back must be in the route before its problem is cleared.
                 core.doubt_route(topic.name()).await;
-                topic.sets.compare_with(&cluster);
+                topic.broker_sets.reconcile_with(&cluster);
             }
         }
     }
 }
 
-/// For a member that shares its messages with the group. Never returns.
+/// Periodically reports the topics to which the members subscribe differently. Only for consumers that share messages
+/// with their group. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {
-        sleep(CHECK_EVERY).await;
-        let mut earlier = std::mem::take(&mut problems);
+        sleep(CHECK_INTERVAL).await;
+        let mut previous_problems = std::mem::take(&mut problems);
         for topic in membership
             .topics()
             .iter()
-            .filter(|topic| !topic.is_for_retries())
+            .filter(|topic| !topic.is_retry_topic())
         {
             let topic = topic.name().to_owned();
-            let known = earlier.remove(&topic);
-            if !is_mixed(&membership, &topic)
+            let existing = previous_problems.remove(&topic);
+            if !has_mixed_subscriptions(&membership, &topic)
                 .await
-                .unwrap_or(known.is_some())
+                .unwrap_or(existing.is_some())
             {
                 continue;
             }
@@ -62,15 +64,17 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
                 topic: topic.clone(),
             };
             let part = ConsumerPart::Topic(topic.clone());
-            let indicator = known.unwrap_or_else(|| membership.health.group_problem(part, &error));
-            indicator.fails(&error);
+            let indicator =
+                existing.unwrap_or_else(|| membership.health.group_problem(part, &error));
+            indicator.report_failure(&error);
             problems.insert(topic, indicator);
         }
     }
 }
 
-/// Whether the members differ in a way that costs messages of this topic. `None`: no broker has answered.
-async fn is_mixed(membership: &Membership, topic: &str) -> Option<bool> {
+/// Whether the members' subscriptions differ in a way that makes the group miss messages of this topic. `None` if no
+/// broker has answered.
+async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option<bool> {
     let Membership {
         core,
         group,

@@ -1,4 +1,5 @@
-//! Calls the application's handler: between the hooks, within its time limit, and safe from its panics.
+//! Calls the application's message handler for a push consumer. Runs the consume hooks around each call, enforces the
+//! timeout and catches panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,30 +14,31 @@ use tracing::Instrument;
 
 use super::membership::Membership;
 use super::outcome::{Outcome, Outcomes};
-use super::watched::Watched;
+use super::watched::HookScope;
 use crate::Delivery;
 use crate::hooks::HandlerEnd;
 use crate::panics::panic_text;
 
-/// A cancelled handler ends at its next `await`. One that takes longer than this blocks its thread, and a stop returns without it.
+/// How long to wait for a cancelled handler, which normally ends at its next `await`. A handler that takes longer is
+/// blocking its thread, and the consumer stops without waiting for it.
 pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Every kind of handler has this form inside.
+/// The type-erased form of all handlers: single-message, batched and ordered.
 pub(super) type HandlerFn =
     Box<dyn Fn(Vec<Delivery>) -> BoxFuture<'static, Outcomes> + Send + Sync>;
 
 pub(super) struct Handler {
     pub(super) membership: Arc<Membership>,
     function: HandlerFn,
-    /// One for each call that may run.
+    /// Limits the number of concurrent handler calls.
     pub(super) permits: Arc<Semaphore>,
 }
 
-/// What came of a call.
-pub(super) struct Handled {
+/// The result of one handler call.
+pub(super) struct HandlerResult {
     pub(super) outcomes: Outcomes,
     pub(super) end: HandlerEnd,
-    pub(super) took: Duration,
+    pub(super) elapsed: Duration,
 }
 
 impl Handler {
@@ -57,15 +59,19 @@ impl Handler {
             .expect("the semaphore is never closed")
     }
 
-    pub(super) async fn call(&self, queue: &MessageQueue, deliveries: &[Delivery]) -> Handled {
+    pub(super) async fn call(
+        &self,
+        queue: &MessageQueue,
+        deliveries: &[Delivery],
+    ) -> HandlerResult {
         let Membership {
             group,
             settings,
             stats,
             ..
         } = &*self.membership;
-        let begun = Instant::now();
-        let watched = Watched::begin(&self.membership, queue, deliveries);
+        let started = Instant::now();
+        let hook_scope = HookScope::begin(&self.membership, queue, deliveries);
         let retry = |why: String| {
             deliveries
                 .iter()
@@ -78,12 +84,12 @@ impl Handler {
         };
         let (outcomes, end) = match self
             .run(deliveries.to_vec())
-            .instrument(watched.span())
+            .instrument(hook_scope.span())
             .await
         {
             Ok(Some(outcomes)) => {
                 let is_done =
-                    (0..deliveries.len()).all(|index| outcomes.of(index) == Outcome::Done);
+                    (0..deliveries.len()).all(|index| outcomes.get(index) == Outcome::Done);
                 (
                     outcomes,
                     if is_done {
@@ -109,20 +115,20 @@ impl Handler {
                 )
             }
         };
-        watched.end(end);
-        let took = begun.elapsed();
-        stats.totals.handler_took(took);
-        Handled {
+        hook_scope.end(end);
+        let elapsed = started.elapsed();
+        stats.totals.handler_took(elapsed);
+        HandlerResult {
             outcomes,
             end,
-            took,
+            elapsed,
         }
     }
 
-    /// Returns `None` after the time limit, and a panic as its text.
+    /// Runs the handler. Returns `Ok(None)` if it timed out, and `Err` with the panic message if it panicked.
     async fn run(&self, deliveries: Vec<Delivery>) -> Result<Option<Outcomes>, String> {
         let time = self.membership.settings.handler_timeout();
-        // The handler's future is made and dropped inside of this one, because both can panic too.
+        // Create and drop the handler's future inside `catch_unwind`, because both steps can panic too.
         let running = async {
             tokio::time::timeout(time, (self.function)(deliveries))
                 .await
@@ -134,12 +140,15 @@ impl Handler {
             .map_err(|panic| panic_text(&*panic))
     }
 
-    /// Calls the handler with one message that does not belong to a queue, on behalf of a tool.
-    pub(super) async fn call_for_tool(&self, delivery: Delivery) -> ConsumeMessageDirectlyResult {
+    /// Calls the handler with one message sent by an admin tool (`CONSUME_MESSAGE_DIRECTLY`). No offset is affected.
+    pub(super) async fn consume_directly(
+        &self,
+        delivery: Delivery,
+    ) -> ConsumeMessageDirectlyResult {
         let _permit = self.permit().await;
-        let begun = Instant::now();
+        let started = Instant::now();
         let (result, remark) = match self.run(vec![delivery]).await {
-            Ok(Some(outcomes)) if outcomes.of(0) == Outcome::Done => {
+            Ok(Some(outcomes)) if outcomes.get(0) == Outcome::Done => {
                 (ConsumeMessageResult::Success, None)
             }
             Ok(_) => (ConsumeMessageResult::Later, None),
@@ -150,7 +159,7 @@ impl Handler {
             consume_result: Some(result),
             order: self.membership.settings.is_ordered,
             remark,
-            spent_time_mills: i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX),
+            spent_time_mills: i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX),
         }
     }
 }

@@ -1,4 +1,6 @@
-//! How a consumer is. Each part of its work has an [`Indicator`]. Together they give its state, its events and its warnings.
+//! Tracks the health of a consumer. Each *part* of its work (a topic, a queue or a broker) reports success or failure
+//! through a `HealthIndicator`. The reports are combined into the consumer's state, its event stream and its log
+//! warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,9 +17,9 @@ use super::status::{
 };
 use crate::error::{Error, Result};
 
-/// A message that stays with the application for this long is reported.
+/// A message that the application has not finished within this time is reported as stalled.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// So is a message that has failed this often, if later ones wait for it.
+/// A message that has failed this many times is reported as stalled if it blocks later messages.
 pub(super) const STALLED_AFTER_FAILURES: i32 = 3;
 /// How far a reader of events may fall behind.
 const MAX_UNREAD_EVENTS: usize = 256;
@@ -26,39 +28,40 @@ type IndicatorId = u64;
 
 pub(super) struct Health {
     group: String,
-    board: Mutex<Board>,
+    inner: Mutex<HealthState>,
     changed: Notify,
 }
 
-struct Board {
+struct HealthState {
     state: ConsumerState,
     last_id: IndicatorId,
     /// Parts that have neither worked nor failed yet.
     untried: BTreeSet<IndicatorId>,
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
-    failing: BTreeMap<IndicatorId, Failing>,
+    failing: BTreeMap<IndicatorId, FailingPart>,
     /// The first lost commit that no call has returned yet.
     lost_commit: Option<Error>,
     /// `None` before the first reader, and after the last event.
     events: Option<broadcast::Sender<ConsumerEvent>>,
 }
 
-struct Failing {
+struct FailingPart {
     problem: ConsumerProblem,
     is_logged: bool,
-    scope: Scope,
+    scope: ProblemScope,
 }
 
-/// Whose messages a problem holds up.
+/// Whether a problem affects this member or the whole group.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum ProblemScope {
     Member,
-    /// Such a problem never makes a member unready. During a deployment, the new members could otherwise not replace the old ones.
+    /// A group problem never makes a member unready. Otherwise new members could not replace the old ones in a rolling
+    /// deployment.
     Group,
 }
 
-impl Board {
+impl HealthState {
     fn emit(&self, event: ConsumerEvent) {
         if let Some(events) = &self.events {
             // All readers may have gone.
@@ -66,28 +69,28 @@ impl Board {
         }
     }
 
-    fn enter(&mut self, state: ConsumerState) {
+    fn set_state(&mut self, state: ConsumerState) {
         if std::mem::replace(&mut self.state, state) != state {
             self.emit(ConsumerEvent::State(state));
         }
     }
 
-    fn summary(&self) -> ConsumerState {
+    fn derive_state(&self) -> ConsumerState {
         use ConsumerState::{Degraded, Failing, Ready, Starting, Stopped, Stopping};
         match self.state {
             Stopping | Stopped => self.state,
             Starting if !self.untried.is_empty() => Starting,
             Failing if !self.untried.is_empty() && self.delivering.is_empty() => Failing,
             _ if self.failing.is_empty() => Ready,
-            _ if self.delivering.is_empty() && self.has_own_problem() => Failing,
+            _ if self.delivering.is_empty() && self.has_member_problem() => Failing,
             _ => Degraded,
         }
     }
 
-    fn has_own_problem(&self) -> bool {
+    fn has_member_problem(&self) -> bool {
         self.failing
             .values()
-            .any(|failing| failing.scope == Scope::Member)
+            .any(|failing| failing.scope == ProblemScope::Member)
     }
 
     fn problems(&self) -> impl Iterator<Item = &ConsumerProblem> {
@@ -105,7 +108,7 @@ impl Board {
 
 impl Health {
     pub(super) fn new(group: String) -> Arc<Self> {
-        let board = Board {
+        let inner = HealthState {
             state: ConsumerState::Starting,
             last_id: 0,
             untried: BTreeSet::new(),
@@ -116,24 +119,25 @@ impl Health {
         };
         Arc::new(Self {
             group,
-            board: Mutex::new(board),
+            inner: Mutex::new(inner),
             changed: Notify::new(),
         })
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Board) -> T) -> T {
-        let mut board = self.board.lock();
-        let result = change(&mut board);
-        let state = board.summary();
-        board.enter(state);
+    /// Applies `change`, recomputes the consumer's state and wakes all waiters.
+    fn change<T>(&self, change: impl FnOnce(&mut HealthState) -> T) -> T {
+        let mut inner = self.inner.lock();
+        let result = change(&mut inner);
+        let state = inner.derive_state();
+        inner.set_state(state);
         self.changed.notify_waiters();
         result
     }
 
-    async fn wait_for<T>(&self, check: impl Fn(&Board) -> Option<T>) -> T {
+    async fn wait_for<T>(&self, check: impl Fn(&HealthState) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(result) = check(&self.board.lock()) {
+            if let Some(result) = check(&self.inner.lock()) {
                 return result;
             }
             changed.await;
@@ -141,144 +145,149 @@ impl Health {
     }
 
     /// Adds a part that has not been tried yet.
-    pub(super) fn indicator(self: &Arc<Self>, part: ConsumerPart) -> Indicator {
-        let id = self.change(|board| {
-            board.last_id += 1;
-            board.untried.insert(board.last_id);
-            board.last_id
+    pub(super) fn indicator(self: &Arc<Self>, part: ConsumerPart) -> HealthIndicator {
+        let id = self.change(|inner| {
+            inner.last_id += 1;
+            inner.untried.insert(inner.last_id);
+            inner.last_id
         });
-        Indicator {
+        HealthIndicator {
             health: self.clone(),
             id,
             part,
-            scope: Scope::Member,
-            is_working: AtomicBool::new(false),
+            scope: ProblemScope::Member,
+            is_healthy: AtomicBool::new(false),
         }
     }
 
-    /// Reports that the group misses messages, until the result is dropped.
-    pub(super) fn group_problem(self: &Arc<Self>, part: ConsumerPart, error: &Error) -> Indicator {
+    /// Reports a problem that makes the whole group miss messages. It lasts until the returned indicator is dropped.
+    pub(super) fn group_problem(
+        self: &Arc<Self>,
+        part: ConsumerPart,
+        error: &Error,
+    ) -> HealthIndicator {
         let mut indicator = self.indicator(part);
-        indicator.scope = Scope::Group;
-        indicator.fails(error);
+        indicator.scope = ProblemScope::Group;
+        indicator.report_failure(error);
         indicator
     }
 
-    /// The first parts have their indicators. A consumer without any is ready now.
+    /// Call this once the initial indicators are registered. A consumer without any indicator becomes ready here.
     pub(super) fn started(&self) {
         self.change(|_| ());
     }
 
-    /// From now on, only the commits that the stop loses are kept.
+    /// Enters `Stopping`. Forgets any earlier lost commit, so that `stop` reports only commits lost while stopping.
     pub(super) fn stopping(&self) {
-        self.change(|board| {
-            board.lost_commit = None;
-            board.enter(ConsumerState::Stopping);
+        self.change(|inner| {
+            inner.lost_commit = None;
+            inner.set_state(ConsumerState::Stopping);
         });
     }
 
     pub(super) fn stopped(&self) {
-        self.change(|board| {
-            board.enter(ConsumerState::Stopped);
-            board.failing.clear();
-            board.events = None;
+        self.change(|inner| {
+            inner.set_state(ConsumerState::Stopped);
+            inner.failing.clear();
+            inner.events = None;
         });
     }
 
     pub(super) fn emit(&self, event: ConsumerEvent) {
-        self.board.lock().emit(event);
+        self.inner.lock().emit(event);
     }
 
-    pub(super) fn commit_lost(&self, queue: &MessageQueue, offset: i64, cause: Error) {
+    pub(super) fn report_lost_commit(&self, queue: &MessageQueue, offset: i64, cause: Error) {
         let error = Error::CommitLost {
             queue: queue.clone(),
             offset,
             source: Box::new(cause),
         };
         tracing::warn!(group = self.group, "{error}");
-        let mut board = self.board.lock();
-        board.emit(ConsumerEvent::CommitLost(error.clone()));
-        board.lost_commit.get_or_insert(error);
+        let mut inner = self.inner.lock();
+        inner.emit(ConsumerEvent::CommitLost(error.clone()));
+        inner.lost_commit.get_or_insert(error);
     }
 
-    /// Fails if a commit was lost since the last call. The result of a stop stays, because every caller gets it.
+    /// Fails if a commit was lost since the last call. Once the consumer is stopping, the error is kept, so that every
+    /// caller of `stop` gets it.
     pub(super) fn check_commits(&self) -> Result<()> {
-        let mut board = self.board.lock();
-        let lost = match board.state {
-            ConsumerState::Stopping | ConsumerState::Stopped => board.lost_commit.clone(),
-            _ => board.lost_commit.take(),
+        let mut inner = self.inner.lock();
+        let lost = match inner.state {
+            ConsumerState::Stopping | ConsumerState::Stopped => inner.lost_commit.clone(),
+            _ => inner.lost_commit.take(),
         };
         lost.map_or(Ok(()), Err)
     }
 
-    pub(super) async fn all_tried(&self) {
-        self.wait_for(|board| board.untried.is_empty().then_some(()))
+    pub(super) async fn wait_until_all_tried(&self) {
+        self.wait_for(|inner| inner.untried.is_empty().then_some(()))
             .await;
     }
 
     pub(super) async fn ready(&self) -> Result<()> {
-        self.wait_for(|board| {
+        self.wait_for(|inner| {
             if matches!(
-                board.state,
+                inner.state,
                 ConsumerState::Stopping | ConsumerState::Stopped
             ) {
                 return Some(Err(Error::Closed));
             }
-            if let Some(lasting) = board
+            if let Some(permanent) = inner
                 .problems()
                 .find(|problem| !problem.error.is_retryable())
             {
-                return Some(Err(lasting.error.clone()));
+                return Some(Err(permanent.error.clone()));
             }
-            (board.untried.is_empty() && board.state != ConsumerState::Failing).then_some(Ok(()))
+            (inner.untried.is_empty() && inner.state != ConsumerState::Failing).then_some(Ok(()))
         })
         .await
     }
 
     pub(super) fn status(&self, held_bytes: usize) -> ConsumerStatus {
-        let board = self.board.lock();
+        let inner = self.inner.lock();
         ConsumerStatus {
-            state: board.state,
-            problems: board.problems().cloned().collect(),
+            state: inner.state,
+            problems: inner.problems().cloned().collect(),
             held_bytes,
         }
     }
 
     pub(super) fn events(&self) -> ConsumerEvents {
-        let mut board = self.board.lock();
-        let mut first = vec![ConsumerEvent::State(board.state)];
-        if board.state == ConsumerState::Stopped {
-            return ConsumerEvents::new(first, None);
+        let mut inner = self.inner.lock();
+        let mut initial_events = vec![ConsumerEvent::State(inner.state)];
+        if inner.state == ConsumerState::Stopped {
+            return ConsumerEvents::new(initial_events, None);
         }
-        first.extend(board.problems().cloned().map(ConsumerEvent::Problem));
-        let events = board
+        initial_events.extend(inner.problems().cloned().map(ConsumerEvent::Problem));
+        let events = inner
             .events
             .get_or_insert_with(|| broadcast::Sender::new(MAX_UNREAD_EVENTS));
-        ConsumerEvents::new(first, Some(events.subscribe()))
+        ConsumerEvents::new(initial_events, Some(events.subscribe()))
     }
 }
 
-/// Says whether one part works. The part counts until this is dropped.
-pub(super) struct Indicator {
+/// The handle through which one part reports its health. Dropping it removes the part, and resolves its problem.
+pub(super) struct HealthIndicator {
     health: Arc<Health>,
     id: IndicatorId,
     part: ConsumerPart,
-    scope: Scope,
-    /// Saves each successful request the lock of the board.
-    is_working: AtomicBool,
+    scope: ProblemScope,
+    /// Cached here, so that a successful request need not lock the `HealthState`.
+    is_healthy: AtomicBool,
 }
 
-impl Indicator {
-    pub(super) fn is_working(&self) -> bool {
-        self.is_working.load(Relaxed)
+impl HealthIndicator {
+    pub(super) fn is_healthy(&self) -> bool {
+        self.is_healthy.load(Relaxed)
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.health.board.lock().failing.contains_key(&self.id)
+        self.health.inner.lock().failing.contains_key(&self.id)
     }
 
-    pub(super) fn works(&self) {
-        if self.is_working() {
+    pub(super) fn report_healthy(&self) {
+        if self.is_healthy() {
             return;
         }
         let delivers = match &self.part {
@@ -286,44 +295,45 @@ impl Indicator {
             ConsumerPart::Queue(MessageQueue { topic, .. })
             | ConsumerPart::Broker { topic, .. } => !topic.starts_with(name::RETRY_PREFIX),
         };
-        self.health.change(|board| {
-            self.is_working.store(true, Relaxed);
-            board.forget(self.id);
+        self.health.change(|inner| {
+            self.is_healthy.store(true, Relaxed);
+            inner.forget(self.id);
             if delivers {
-                board.delivering.insert(self.id);
+                inner.delivering.insert(self.id);
             }
         });
     }
 
-    /// Logs one warning for each kind of error. A new route or connection often helps, so a retryable error is logged only when it
-    /// comes again.
-    pub(super) fn fails(&self, error: &Error) {
-        let must_warn = self.health.change(|board| {
-            self.is_working.store(false, Relaxed);
-            board.untried.remove(&self.id);
-            board.delivering.remove(&self.id);
-            let before = board.failing.remove(&self.id);
+    /// Marks the part as failing, and logs one warning for each kind of error. A new route or connection often helps,
+    /// so a retryable error is logged only from the second failure in a row.
+    pub(super) fn report_failure(&self, error: &Error) {
+        let must_warn = self.health.change(|inner| {
+            self.is_healthy.store(false, Relaxed);
+            inner.untried.remove(&self.id);
+            inner.delivering.remove(&self.id);
+            let previous = inner.failing.remove(&self.id);
             let problem = ConsumerProblem {
                 part: self.part.clone(),
                 error: error.clone(),
-                since: before
+                since: previous
                     .as_ref()
-                    .map_or_else(SystemTime::now, |before| before.problem.since),
+                    .map_or_else(SystemTime::now, |previous| previous.problem.since),
             };
-            let is_logged = before.is_some() || !error.is_retryable();
-            let same = before.filter(|before| before.problem.error.kind() == error.kind());
-            if same.is_none() {
-                board.emit(ConsumerEvent::Problem(problem.clone()));
+            let is_logged = previous.is_some() || !error.is_retryable();
+            let same_kind =
+                previous.filter(|previous| previous.problem.error.kind() == error.kind());
+            if same_kind.is_none() {
+                inner.emit(ConsumerEvent::Problem(problem.clone()));
             }
-            board.failing.insert(
+            inner.failing.insert(
                 self.id,
-                Failing {
+                FailingPart {
                     problem,
                     is_logged,
                     scope: self.scope,
                 },
             );
-            is_logged && !same.is_some_and(|same| same.is_logged)
+            is_logged && !same_kind.is_some_and(|same_kind| same_kind.is_logged)
         });
         if must_warn {
             tracing::warn!(group = self.health.group, %error, "{} is held up; the consumer keeps trying", self.part);
@@ -333,8 +343,8 @@ impl Indicator {
     }
 }
 
-impl Drop for Indicator {
+impl Drop for HealthIndicator {
     fn drop(&mut self) {
-        self.health.change(|board| board.forget(self.id));
+        self.health.change(|inner| inner.forget(self.id));
     }
 }

@@ -1,4 +1,5 @@
-//! What a consumer tells tools about itself.
+//! Builds a consumer's answer to `GET_CONSUMER_RUNNING_INFO`: its settings, queues, subscriptions and stats, for admin
+//! tools.
 
 use std::sync::Arc;
 
@@ -64,7 +65,7 @@ pub(super) fn running_info(
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
             .collect(),
-        status_table: stats.all(topics),
+        status_table: stats.snapshot(topics),
         subscription_set: membership.subscription_data(),
     }
 }

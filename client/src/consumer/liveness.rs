@@ -1,5 +1,6 @@
-//! Tells a server that hangs from one that has no messages. Both leave a long poll unanswered, so a quiet server gets a small
-//! request each second.
+//! Distinguishes a hung server from one that has no messages, since both leave a consumer's long poll unanswered. A
+//! server that sends nothing gets a small probe request each second. If the probe fails too, the server counts as
+//! unresponsive, and its long polls move to another server if possible.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,19 +14,19 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::health::Indicator;
+use super::health::HealthIndicator;
 use crate::core::Core;
 use crate::error::{Error, Result};
 
 /// A server that hangs is noticed within twice this time plus `PROBE_TIMEOUT`.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A long poll that is answered within this time is not watched.
 const WATCH_AFTER: Duration = Duration::from_millis(20);
-/// How often a long poll at a silent server looks for another one.
-const LOOK_AROUND_EVERY: Duration = Duration::from_millis(400);
+/// How often a long poll at an unresponsive server checks for an alternative server.
+const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 /// Time limit of a long poll, in addition to the time for which the server may hold it.
-pub(super) const SLACK: Duration = Duration::from_secs(10);
+pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 
 /// A request that the server may hold until it has messages.
 #[derive(Clone, Copy)]
@@ -33,13 +34,13 @@ pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
     pub(super) hold: Duration,
-    pub(super) indicator: &'a Indicator,
+    pub(super) indicator: &'a HealthIndicator,
 }
 
 pub(super) struct Liveness {
     core: Arc<Core>,
     stopped: CancellationToken,
-    /// By address: the error of the last probe, if the server is silent.
+    /// By address: the probe error while the server is unresponsive, otherwise `None`.
     servers: Mutex<HashMap<String, watch::Sender<Option<Error>>>>,
 }
 
@@ -52,15 +53,15 @@ impl Liveness {
         })
     }
 
-    pub(super) fn is_silent(&self, addr: &str) -> bool {
+    pub(super) fn is_unresponsive(&self, addr: &str) -> bool {
         self.servers
             .lock()
             .get(addr)
-            .is_some_and(|silence| silence.borrow().is_some())
+            .is_some_and(|probe_error| probe_error.borrow().is_some())
     }
 
-    /// Sends the request, and keeps its indicator up to date while it waits. Returns `None` if the server is silent and
-    /// `has_alternative` says that another one can be asked.
+    /// Sends a long poll, and keeps its health indicator up to date while it waits. Returns `None` if the server is
+    /// unresponsive and `has_alternative` returns true.
     pub(super) async fn call(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
@@ -69,13 +70,13 @@ impl Liveness {
     ) -> Result<Option<Command>> {
         tokio::select! {
             biased;
-            answer = self.core.remoting.call(poll.addr, request, poll.hold + SLACK) => Ok(Some(answer?)),
-            () = self.abandoned(poll, has_alternative) => Ok(None),
+            answer = self.core.remoting.call(poll.addr, request, poll.hold + LONG_POLL_MARGIN) => Ok(Some(answer?)),
+            () = self.wait_for_failover(poll, has_alternative) => Ok(None),
         }
     }
 
-    /// Watches a long poll as [`Self::call`] does, and returns when that would give it up.
-    pub(super) async fn abandoned(
+    /// Monitors a long poll's server. Returns once it is unresponsive and `has_alternative` returns true.
+    pub(super) async fn wait_for_failover(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
         has_alternative: impl Fn() -> bool,
@@ -85,53 +86,58 @@ impl Liveness {
     }
 
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
-        let mut silence = self.subscribe(poll);
-        // If the server may not hold the request, only its answer shows that it is done. A probe can overtake it.
+        let mut probe_error = self.subscribe(poll);
+        // A request without a hold time counts as healthy only when it is answered itself, because a probe can overtake
+        // it.
         let mut is_probe_enough = !poll.hold.is_zero();
         loop {
-            let error = silence.borrow_and_update().clone();
+            let error = probe_error.borrow_and_update().clone();
             match error {
                 Some(_) if has_alternative() => return,
                 Some(error) => {
-                    // If the silence is the only problem, any answer ends it.
-                    is_probe_enough |= poll.indicator.is_working();
-                    poll.indicator.fails(&error);
+                    // If the indicator was healthy until the server hung, a successful probe is enough to clear the
+                    // problem.
+                    is_probe_enough |= poll.indicator.is_healthy();
+                    poll.indicator.report_failure(&error);
                     self.core.doubt_route(poll.topic).await;
-                    _ = timeout(LOOK_AROUND_EVERY, silence.changed()).await;
+                    _ = timeout(FAILOVER_CHECK_INTERVAL, probe_error.changed()).await;
                 }
                 None => tokio::select! {
-                    _ = silence.changed() => {}
-                    () = self.confirm(poll), if is_probe_enough && !poll.indicator.is_working() => {}
+                    _ = probe_error.changed() => {}
+                    () = self.confirm_accepted(poll), if is_probe_enough && !poll.indicator.is_healthy() => {}
                 },
             }
         }
     }
 
-    /// A server that answers a later request, and has not refused the long poll, is holding it.
-    async fn confirm(&self, poll: LongPoll<'_>) {
+    /// Probes the server and updates the indicator. A server that answers the probe, and has not refused the earlier
+    /// long poll, has accepted that poll.
+    async fn confirm_accepted(&self, poll: LongPoll<'_>) {
         if poll.indicator.is_failing() {
-            // Some refusals take a moment. The problem must not come and go with each attempt.
-            sleep(PROBE_EVERY).await;
+            // Some refusals take a moment to arrive. Wait for them, so that the problem does not flap with each
+            // attempt.
+            sleep(PROBE_INTERVAL).await;
         }
         match self.probe(poll.addr, poll.topic).await {
-            Ok(()) => poll.indicator.works(),
-            Err(error) => poll.indicator.fails(&error),
+            Ok(()) => poll.indicator.report_healthy(),
+            Err(error) => poll.indicator.report_failure(&error),
         }
     }
 
     fn subscribe(self: &Arc<Self>, poll: LongPoll<'_>) -> watch::Receiver<Option<Error>> {
         let mut servers = self.servers.lock();
-        let silence = servers.entry(poll.addr.to_owned()).or_insert_with(|| {
+        let probe_error = servers.entry(poll.addr.to_owned()).or_insert_with(|| {
             let probing = self
                 .clone()
                 .keep_probing(poll.addr.to_owned(), poll.topic.to_owned());
             tokio::spawn(self.stopped.clone().run_until_cancelled_owned(probing));
             watch::Sender::new(None)
         });
-        silence.subscribe()
+        probe_error.subscribe()
     }
 
-    /// Ends when no long poll waits at the server, and there is no reason to avoid it.
+    /// The probe task of one server. Ends when no long poll waits there, unless the server is unresponsive and still in
+    /// the route.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
         let received = || {
             self.core
@@ -143,24 +149,24 @@ impl Liveness {
             let before = received();
             // The answer to a probe may wait behind large answers on a slow network.
             let is_quiet = || received().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
-            sleep(PROBE_EVERY).await;
+            sleep(PROBE_INTERVAL).await;
             let error = match is_quiet() {
                 true => self.probe(&addr, &topic).await.err().filter(|_| is_quiet()),
                 false => None,
             };
             let is_avoided = error.is_some() && self.is_in_route(&addr, &topic);
             let mut servers = self.servers.lock();
-            let silence = &servers[&addr];
-            if silence.is_closed() && !is_avoided {
+            let probe_error = &servers[&addr];
+            if probe_error.is_closed() && !is_avoided {
                 servers.remove(&addr);
                 return;
             }
-            if silence.borrow().is_some() != error.is_some() {
+            if probe_error.borrow().is_some() != error.is_some() {
                 match &error {
                     Some(error) => tracing::warn!(addr, %error, "a server does not answer"),
                     None => tracing::info!(addr, "a server answers again"),
                 }
-                silence.send_replace(error);
+                probe_error.send_replace(error);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! A consumer as a member of its group: its subscriptions, and what else pulling and receiving have in common.
+//! The state shared by all tasks of one consumer: its group, settings, subscriptions, health and stop signals. Both
+//! pull mode (owning queues) and receive mode (acknowledging single messages) build on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +11,9 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::absent_sets::TopicSets;
-use super::budget::Budget;
-use super::health::{Health, Indicator};
+use super::absent_sets::TopicBrokerSets;
+use super::budget::MemoryBudget;
+use super::health::{Health, HealthIndicator};
 use super::liveness::Liveness;
 use super::settings::Settings;
 use super::stats::Stats;
@@ -24,28 +25,28 @@ use crate::route::Route;
 
 pub(super) struct Membership {
     pub(super) core: Arc<Core>,
-    /// With the client's namespace, as all names from here on.
+    /// The group name. Like all names inside the consumer, it includes the client's namespace.
     pub(super) group: String,
     pub(super) settings: Settings,
     topics: RwLock<BTreeMap<String, SubscribedTopic>>,
     /// Notified when subscriptions, routes or the group's members have changed.
     pub(super) changed: Notify,
     pub(super) suspended: watch::Sender<bool>,
-    pub(super) budget: Arc<Budget>,
+    pub(super) budget: Arc<MemoryBudget>,
     pub(super) health: Arc<Health>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) stats: Stats,
-    /// Cancelled when the stop begins.
+    /// Cancelled when the consumer begins to stop.
     pub(super) stopping: CancellationToken,
-    /// Cancelled when it is complete.
+    /// Cancelled when the consumer has stopped.
     pub(super) stopped: CancellationToken,
 }
 
 #[derive(Clone)]
 pub(super) struct SubscribedTopic {
     pub(super) subscription: Arc<Subscription>,
-    pub(super) indicator: Arc<Indicator>,
-    pub(super) sets: Arc<TopicSets>,
+    pub(super) indicator: Arc<HealthIndicator>,
+    pub(super) broker_sets: Arc<TopicBrokerSets>,
 }
 
 impl SubscribedTopic {
@@ -53,23 +54,26 @@ impl SubscribedTopic {
         &self.subscription.topic
     }
 
-    pub(super) fn is_for_retries(&self) -> bool {
+    pub(super) fn is_retry_topic(&self) -> bool {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Every broker that knows the group has its retry topic, so that route says nothing about missing messages.
-    pub(super) fn note_route(&self, route: &Route, health: &Arc<Health>) {
-        if !self.is_for_retries() {
-            self.sets.note_route(self.name(), route, health);
+    /// Reports the broker sets that have left the topic's route. Skips the retry topic: every broker that knows the
+    /// group has it, so its route says nothing about missing messages.
+    pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
+        if !self.is_retry_topic() {
+            self.broker_sets.record_route(self.name(), route, health);
         }
     }
 
-    pub(super) fn report(&self, result: &Result<()>) {
+    pub(super) fn report_health(&self, result: &Result<()>) {
         match result {
-            Ok(()) => self.indicator.works(),
-            // Brokers create it when they need it.
-            Err(Error::TopicNotFound { .. }) if self.is_for_retries() => self.indicator.works(),
-            Err(error) => self.indicator.fails(error),
+            Ok(()) => self.indicator.report_healthy(),
+            // Brokers create the retry topic on demand.
+            Err(Error::TopicNotFound { .. }) if self.is_retry_topic() => {
+                self.indicator.report_healthy()
+            }
+            Err(error) => self.indicator.report_failure(error),
         }
     }
 }
@@ -81,7 +85,7 @@ impl Membership {
             topics: RwLock::default(),
             changed: Notify::new(),
             suspended: watch::Sender::new(false),
-            budget: Budget::new(settings.limits.bytes),
+            budget: MemoryBudget::new(settings.limits.bytes),
             health: Health::new(group.clone()),
             liveness: Liveness::new(core.clone(), stopped.clone()),
             stats: Stats::default(),
@@ -109,11 +113,11 @@ impl Membership {
     }
 
     /// Whether the consumer runs, knows which queues or brokers it is to read, and may read them.
-    pub(super) fn knows_its_work(&self) -> bool {
+    pub(super) fn is_assignment_known(&self) -> bool {
         let has_topics = self
             .topics()
             .iter()
-            .all(|topic| topic.indicator.is_working());
+            .all(|topic| topic.indicator.is_healthy());
         let is_refused = self
             .status()
             .problems
@@ -138,10 +142,10 @@ impl Membership {
     pub(super) fn subscribe(&self, subscription: Subscription) {
         let mut topics = self.topics.write();
         let name = subscription.topic.clone();
-        let (indicator, sets) = match topics.get(&name) {
+        let (indicator, broker_sets) = match topics.get(&name) {
             Some(old) => {
                 subscription.supersede(&old.subscription);
-                (old.indicator.clone(), old.sets.clone())
+                (old.indicator.clone(), old.broker_sets.clone())
             }
             None => (
                 Arc::new(self.health.indicator(ConsumerPart::Topic(name.clone()))),
@@ -154,7 +158,7 @@ impl Membership {
             SubscribedTopic {
                 subscription,
                 indicator,
-                sets,
+                broker_sets,
             },
         );
     }

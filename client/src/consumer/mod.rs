@@ -1,9 +1,10 @@
-//! Consumers. [`PushConsumer`], [`PullConsumer`] and [`Receiver`] are handles of a `running` consumer, which has two parts:
+//! Consumers. [`PushConsumer`], [`PullConsumer`] and [`Receiver`] are public handles to the consumer in `running`,
+//! which has two parts:
 //!
-//! * its `membership` in the group, with subscriptions and `health`
-//! * one way to get messages: `pulling` whole queues, or `receiving` single messages
+//! * its group state, subscriptions and health (`membership`, `health`)
+//! * a mode: owning queues and committing offsets (`pulling`), or acknowledging single messages (`receiving`)
 //!
-//! No file imports one above it. `tests/layers.rs` has the order.
+//! The modules are layered, and each imports only lower layers. `tests/layers.rs` lists and enforces the order.
 
 mod absent_sets;
 mod budget;

@@ -1,4 +1,4 @@
-//! The results that handlers return.
+//! The outcomes that a message handler returns (done, retry or reject), and their conversions from `()` and `Result`.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use minimq_protocol::header::error_text;
 
 thread_local! {
-    /// A handler's result becomes an outcome through `From`, and the released outcomes have no room for a text. So the conversion
-    /// leaves it here.
+    /// The text of the handler error that was last converted on this thread. Results become outcomes through `From`,
+    /// and the public outcome types cannot gain a field for the text, so the conversion passes it to the consumer here.
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// To be called by a conversion that finds an error. Returns a short line for the log.
-fn converts(error: &dyn Display) -> String {
+/// Stores the error's text in `CONVERTED`. Returns a shortened form for the log.
+fn record_error(error: &dyn Display) -> String {
     // The alternate form of `anyhow` has the causes too.
     let text = format!("{error:#}");
     let line = error_text(&text);
@@ -34,9 +34,10 @@ pub enum Outcome {
     Reject,
 }
 
-/// Programs match the variants of [`Outcome`], so there can be no new one. A delay is the level `i32::MIN` plus a code: its
-/// milliseconds, or from this number on, this number and its seconds.
-const IN_SECONDS: u128 = 1 << 29;
+/// A new `Outcome` variant would break exhaustive matches, so a custom delay is encoded as
+/// `RetryAtLevel(i32::MIN + code)`. A code below this constant is the delay in milliseconds; otherwise it is this
+/// constant plus the delay in seconds.
+const SECONDS_CODE_BASE: u128 = 1 << 29;
 
 impl Outcome {
     /// Deliver it again after this time, not earlier. It counts as an attempt, as any retry does. If the broker has no timers or
@@ -44,8 +45,8 @@ impl Outcome {
     #[must_use]
     pub fn retry_after(delay: Duration) -> Self {
         let code = match delay.as_nanos().div_ceil(1_000_000) {
-            ms if ms < IN_SECONDS => ms,
-            ms => IN_SECONDS + ms.div_ceil(1000).min(IN_SECONDS - 1),
+            ms if ms < SECONDS_CODE_BASE => ms,
+            ms => SECONDS_CODE_BASE + ms.div_ceil(1000).min(SECONDS_CODE_BASE - 1),
         };
         Self::RetryAtLevel(i32::MIN + code as i32)
     }
@@ -56,8 +57,10 @@ impl Outcome {
             return None;
         };
         match u128::from(level.abs_diff(i32::MIN)) {
-            ms if ms < IN_SECONDS => Some(Duration::from_millis(ms as u64)),
-            code if code < 2 * IN_SECONDS => Some(Duration::from_secs((code - IN_SECONDS) as u64)),
+            ms if ms < SECONDS_CODE_BASE => Some(Duration::from_millis(ms as u64)),
+            code if code < 2 * SECONDS_CODE_BASE => {
+                Some(Duration::from_secs((code - SECONDS_CODE_BASE) as u64))
+            }
             _ => None,
         }
     }
@@ -88,11 +91,11 @@ impl OrderedOutcome {
     /// Put the message into the dead-letter topic at once. The next one follows.
     #[must_use]
     pub const fn reject() -> Self {
-        // Programs match the variants, so there can be no new one. Nobody means this time.
+        // A new variant would break exhaustive matches, so an impossibly long duration serves as a sentinel.
         Self::SuspendFor(Duration::new(u64::MAX, 1))
     }
 
-    /// `pause` is that of [`Self::Suspend`].
+    /// Converts to an `Outcome`. `pause` is the delay to use for [`Self::Suspend`].
     pub(super) fn into_outcome(self, pause: Duration) -> Outcome {
         match self {
             Self::Done => Outcome::Done,
@@ -108,12 +111,12 @@ impl OrderedOutcome {
 pub enum Outcomes {
     /// The same for all.
     All(Outcome),
-    /// One for each message, in order. Messages without a result are delivered again.
+    /// One outcome for each message, in order. Messages without an outcome are delivered again.
     Each(Vec<Outcome>),
 }
 
 impl Outcomes {
-    pub(crate) fn of(&self, index: usize) -> Outcome {
+    pub(crate) fn get(&self, index: usize) -> Outcome {
         match self {
             Self::All(outcome) => *outcome,
             Self::Each(each) => each.get(index).copied().unwrap_or(Outcome::Retry),
@@ -143,18 +146,18 @@ impl From<()> for Outcomes {
 impl<E: Display> From<Result<(), E>> for Outcomes {
     /// `Ok` means that the message was consumed. An error is logged, and the message is delivered again with its text.
     fn from(result: Result<(), E>) -> Self {
-        Tried(result).into()
+        FallibleOutcome(result).into()
     }
 }
 
-/// A result with any outcome. `Result` itself can have only one conversion: with a second one, the compiler could not infer the type
-/// of a handler that only returns `Err`.
-pub(super) struct Tried<O, E>(pub(super) Result<O, E>);
+/// Wraps the result of a `try_run` handler, whose `Ok` value is an outcome. `Result` itself can have only one `From`
+/// conversion: with a second, the compiler could not infer the type of a handler that only returns `Err`.
+pub(super) struct FallibleOutcome<O, E>(pub(super) Result<O, E>);
 
-impl<O: Into<Self>, E: Display> From<Tried<O, E>> for Outcomes {
-    fn from(Tried(result): Tried<O, E>) -> Self {
+impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for Outcomes {
+    fn from(FallibleOutcome(result): FallibleOutcome<O, E>) -> Self {
         result.map(O::into).unwrap_or_else(|error| {
-            let error = converts(&error);
+            let error = record_error(&error);
             tracing::warn!(%error, "the handler failed; the message is delivered again");
             Self::All(Outcome::Retry)
         })
@@ -171,14 +174,14 @@ impl From<()> for OrderedOutcome {
 impl<E: Display> From<Result<(), E>> for OrderedOutcome {
     /// `Ok` means that the message was consumed. An error is logged, and the queue is suspended.
     fn from(result: Result<(), E>) -> Self {
-        Tried(result).into()
+        FallibleOutcome(result).into()
     }
 }
 
-impl<O: Into<Self>, E: Display> From<Tried<O, E>> for OrderedOutcome {
-    fn from(Tried(result): Tried<O, E>) -> Self {
+impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for OrderedOutcome {
+    fn from(FallibleOutcome(result): FallibleOutcome<O, E>) -> Self {
         result.map(O::into).unwrap_or_else(|error| {
-            let error = converts(&error);
+            let error = record_error(&error);
             tracing::warn!(%error, "the handler failed; the queue is paused");
             Self::Suspend
         })

@@ -8,7 +8,7 @@ use std::time::Duration;
 use minimq_protocol::body::MessageQueue;
 
 use super::pulling::{Assignment, Poller, Polls, TIMEOUT};
-use super::running::{Handle, Mode, Plan};
+use super::running::{ConsumerHandle, ConsumerSpec, Mode};
 use super::settings::StartFrom;
 use super::shared_methods::{shared_settings, status_and_stop};
 use super::status::ConsumerPart;
@@ -24,7 +24,7 @@ use crate::rebalance::Allocation;
 /// Settings of a [`PullConsumer`], and how to start it.
 #[must_use = "a consumer starts only with `start`"]
 pub struct PullConsumerBuilder {
-    plan: Plan,
+    plan: ConsumerSpec,
     auto_commit: bool,
     max_polled: usize,
 }
@@ -32,7 +32,7 @@ pub struct PullConsumerBuilder {
 impl PullConsumerBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: Plan::new(core, group),
+            plan: ConsumerSpec::new(core, group),
             auto_commit: true,
             max_polled: 32,
         }
@@ -46,7 +46,10 @@ impl PullConsumerBuilder {
         let queues = queues
             .into_iter()
             .map(|queue| with_namespace(&self.plan.core, &queue));
-        self.plan.fixed.get_or_insert_default().extend(queues);
+        self.plan
+            .manual_queues
+            .get_or_insert_default()
+            .extend(queues);
         self
     }
 
@@ -95,7 +98,7 @@ impl std::fmt::Debug for PullConsumerBuilder {
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
     /// Dropped first, so that the last clone does not offer its messages to others.
-    handle: Arc<Handle>,
+    handle: Arc<ConsumerHandle>,
     poller: Poller,
     auto_commit: bool,
     max_polled: usize,
@@ -108,7 +111,7 @@ impl PullConsumer {
         &self.handle.membership.core
     }
 
-    fn own_queues(&self) -> &Arc<Assignment> {
+    fn queue_assignment(&self) -> &Arc<Assignment> {
         &self.poller.polls.assignment
     }
 
@@ -196,7 +199,7 @@ impl PullConsumer {
 
     /// Replaces the queues set with [`PullConsumerBuilder::assign`].
     pub fn assign(&self, queues: impl IntoIterator<Item = MessageQueue>) -> Result<()> {
-        if !self.own_queues().is_fixed {
+        if !self.queue_assignment().is_fixed {
             return Err(Error::invalid(
                 "assign",
                 "this consumer gets its queues by subscription",
@@ -205,14 +208,14 @@ impl PullConsumer {
         let queues = queues
             .into_iter()
             .map(|queue| with_namespace(self.core(), &queue));
-        self.own_queues().set(queues.collect());
+        self.queue_assignment().set(queues.collect());
         Ok(())
     }
 
-    /// The queue as the brokers name it, if it is assigned.
-    fn assigned(&self, queue: &MessageQueue) -> Result<MessageQueue> {
+    /// Returns the queue with the client's namespace added. Fails if it is not assigned to this consumer.
+    fn resolve_assigned(&self, queue: &MessageQueue) -> Result<MessageQueue> {
         let queue = with_namespace(self.core(), queue);
-        self.own_queues().check_assigned(&queue)?;
+        self.queue_assignment().check_assigned(&queue)?;
         Ok(queue)
     }
 
@@ -227,14 +230,14 @@ impl PullConsumer {
     /// # Ok(()) }
     /// ```
     pub async fn seek(&self, queue: &MessageQueue, offset: i64) -> Result<()> {
-        let own = self.assigned(queue)?;
+        let assigned = self.resolve_assigned(queue)?;
         let min = self
             .core()
-            .min_offset(Source::Master, &own, TIMEOUT)
+            .min_offset(Source::Master, &assigned, TIMEOUT)
             .await?;
         let max = self
             .core()
-            .max_offset(Source::Master, &own, TIMEOUT)
+            .max_offset(Source::Master, &assigned, TIMEOUT)
             .await?;
         if !(min..=max).contains(&offset) {
             return Err(Error::invalid(
@@ -242,33 +245,33 @@ impl PullConsumer {
                 format!("{offset} is outside of {queue}, which goes from {min} to {max}"),
             ));
         }
-        self.own_queues().seek(&own, offset).await
+        self.queue_assignment().seek(&assigned, offset).await
     }
 
     /// Continues at the first message.
     pub async fn seek_to_begin(&self, queue: &MessageQueue) -> Result<()> {
-        let own = self.assigned(queue)?;
+        let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .min_offset(Source::Master, &own, TIMEOUT)
+            .min_offset(Source::Master, &assigned, TIMEOUT)
             .await?;
-        self.own_queues().seek(&own, offset).await
+        self.queue_assignment().seek(&assigned, offset).await
     }
 
     /// Continues at the end, with new messages only.
     pub async fn seek_to_end(&self, queue: &MessageQueue) -> Result<()> {
-        let own = self.assigned(queue)?;
+        let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .max_offset(Source::Master, &own, TIMEOUT)
+            .max_offset(Source::Master, &assigned, TIMEOUT)
             .await?;
-        self.own_queues().seek(&own, offset).await
+        self.queue_assignment().seek(&assigned, offset).await
     }
 
     /// Stops pulling these queues. Messages that were already pulled are still returned.
     pub fn pause(&self, queues: &[MessageQueue]) -> Result<()> {
         queues.iter().try_for_each(|queue| {
-            self.own_queues()
+            self.queue_assignment()
                 .pause(&with_namespace(self.core(), queue), true)
         })
     }
@@ -276,7 +279,7 @@ impl PullConsumer {
     /// Continues to pull these queues.
     pub fn resume(&self, queues: &[MessageQueue]) -> Result<()> {
         queues.iter().try_for_each(|queue| {
-            self.own_queues()
+            self.queue_assignment()
                 .pause(&with_namespace(self.core(), queue), false)
         })
     }
@@ -288,7 +291,7 @@ impl PullConsumer {
 
     /// The stored offset of a queue.
     pub async fn committed(&self, queue: &MessageQueue) -> Result<Option<i64>> {
-        self.own_queues()
+        self.queue_assignment()
             .committed(&with_namespace(self.core(), queue))
             .await
     }
@@ -321,9 +324,9 @@ impl PullConsumer {
         Ok(core.fetch_route(&core.wrap(topic)).await?.readable.to_vec())
     }
 
-    /// What this consumer has done since its start. For the lag it asks the brokers where its queues end.
+    /// The consumer's stats since its start. Queries the brokers for the queues' end offsets to compute the lag.
     pub async fn figures(&self) -> ConsumerFigures {
-        self.handle.figures().await
+        self.handle.stats().await
     }
 
     /// Commits consumed messages (with automatic commit also those of the last poll) and leaves the group. If several

@@ -1,4 +1,5 @@
-//! [`PushConsumer`]: calls a handler with each message.
+//! [`PushConsumer`] and its builder: a consumer that fetches messages in the background and calls the application's
+//! handler with each.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use minimq_protocol::body::MessageQueue;
 
 use super::failure::{ordered_outcome, outcomes};
 use super::handler::HandlerFn;
-use super::outcome::{OrderedOutcome, Outcomes, Tried};
-use super::running::{Handle, Plan};
-use super::settings::{Receiving, StartFrom};
+use super::outcome::{FallibleOutcome, OrderedOutcome, Outcomes};
+use super::running::{ConsumerHandle, ConsumerSpec};
+use super::settings::{ReceiveSettings, StartFrom};
 use super::shared_methods::{shared_settings, status_and_stop};
 use crate::Delivery;
 use crate::core::Core;
@@ -20,7 +21,8 @@ use crate::filter::Filter;
 use crate::hooks::ConsumeHook;
 use crate::rebalance::Allocation;
 
-/// Settings of a [`PushConsumer`]. Start it with [`run`](Self::run), unless you need another row or column:
+/// Builder of a [`PushConsumer`]. Start the consumer with [`run`](Self::run), or with the variant that fits your
+/// handler:
 ///
 /// | the handler gets | it returns `()`, `Result<(), E>` or an outcome | it returns a `Result` with an outcome |
 /// |---|---|---|
@@ -32,28 +34,30 @@ use crate::rebalance::Allocation;
 /// unless you name it as in the example of [`try_run`](Self::try_run).
 #[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
-    plan: Plan,
+    plan: ConsumerSpec,
 }
 
 impl PushConsumerBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: Plan::new(core, group),
+            plan: ConsumerSpec::new(core, group),
         }
     }
 
     shared_settings!();
 
-    /// Receives and acknowledges single messages, as a [`Receiver`](crate::Receiver) does, instead of owning queues. The broker hides a
-    /// message while its handler runs. A failed one comes again by the group's policy, and for concurrent handlers the default of
-    /// `max_retries` is the group's. An ordered handler gets each [message group](crate::Producer::send_in_group) in order, and different
-    /// ones at the same time. The text of a handler's error reaches the dead letter, but not the next attempt.
+    /// Receives and acknowledges single messages, as a [`Receiver`](crate::Receiver) does, instead of owning queues.
+    /// The broker hides a message while its handler runs. A failed message is redelivered according to the group's
+    /// retry policy, and for concurrent handlers `max_retries` defaults to the group's limit. An ordered handler gets
+    /// the messages of each [message group](crate::Producer::send_in_group) in order, and different message groups
+    /// concurrently. The text of a handler's error is stored with the dead letter, but is not passed to the next
+    /// attempt.
     ///
     /// The settings about queues, offsets and the number of held messages do not apply. Off by default.
     pub fn receiving(mut self, on: bool) -> Self {
-        self.plan.settings.receiving = on.then(|| Receiving {
-            renews: true,
-            ..Receiving::default()
+        self.plan.settings.receiving = on.then(|| ReceiveSettings {
+            auto_renew: true,
+            ..ReceiveSettings::default()
         });
         self
     }
@@ -121,9 +125,9 @@ impl PushConsumerBuilder {
     {
         self.start(Box::new(move |mut deliveries| {
             let delivery = deliveries.swap_remove(0);
-            let kept = [delivery.clone()];
+            let retained = [delivery.clone()];
             let handling = handler(delivery);
-            Box::pin(async move { outcomes(&kept, handling.await) })
+            Box::pin(async move { outcomes(&retained, handling.await) })
         }))
         .await
     }
@@ -145,9 +149,9 @@ impl PushConsumerBuilder {
     {
         self.plan.settings.handler_batch = batch;
         self.start(Box::new(move |deliveries| {
-            let kept = deliveries.clone();
+            let retained = deliveries.clone();
             let handling = handler(deliveries);
-            Box::pin(async move { outcomes(&kept, handling.await) })
+            Box::pin(async move { outcomes(&retained, handling.await) })
         }))
         .await
     }
@@ -176,10 +180,10 @@ impl PushConsumerBuilder {
         let pause = self.plan.settings.suspend;
         self.start(Box::new(move |mut deliveries| {
             let delivery = deliveries.swap_remove(0);
-            let kept = delivery.clone();
+            let retained = delivery.clone();
             let handling = handler(delivery);
             Box::pin(async move {
-                ordered_outcome(kept, handling.await)
+                ordered_outcome(retained, handling.await)
                     .into_outcome(pause)
                     .into()
             })
@@ -207,7 +211,7 @@ impl PushConsumerBuilder {
         O: Into<Outcomes> + 'static,
         E: Display + 'static,
     {
-        self.run(move |given| tried(handler(given))).await
+        self.run(move |input| wrap_fallible(handler(input))).await
     }
 
     /// Like [`Self::run_batched`], for a handler that returns a `Result<Vec<Outcome>, E>`.
@@ -222,7 +226,7 @@ impl PushConsumerBuilder {
         O: Into<Outcomes> + 'static,
         E: Display + 'static,
     {
-        self.run_batched(batch, move |given| tried(handler(given)))
+        self.run_batched(batch, move |input| wrap_fallible(handler(input)))
             .await
     }
 
@@ -234,7 +238,8 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome> + 'static,
         E: Display + 'static,
     {
-        self.run_ordered(move |given| tried(handler(given))).await
+        self.run_ordered(move |input| wrap_fallible(handler(input)))
+            .await
     }
 
     async fn start(self, handler: HandlerFn) -> Result<PushConsumer> {
@@ -260,7 +265,7 @@ impl std::fmt::Debug for PushConsumerBuilder {
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PushConsumer {
-    handle: Arc<Handle>,
+    handle: Arc<ConsumerHandle>,
 }
 
 impl PushConsumer {
@@ -303,9 +308,9 @@ impl PushConsumer {
         self.handle.unfinished()
     }
 
-    /// What this consumer has done since its start. For the lag it asks the brokers where its queues end.
+    /// The consumer's stats since its start. Queries the brokers for the queues' end offsets to compute the lag.
     pub async fn figures(&self) -> ConsumerFigures {
-        self.handle.figures().await
+        self.handle.stats().await
     }
 
     /// As [`try_commit`](Self::try_commit), for a caller that cannot act on a failure: it is only logged.
@@ -335,6 +340,6 @@ impl std::fmt::Debug for PushConsumer {
     }
 }
 
-async fn tried<O, E>(call: impl Future<Output = Result<O, E>>) -> Tried<O, E> {
-    Tried(call.await)
+async fn wrap_fallible<O, E>(call: impl Future<Output = Result<O, E>>) -> FallibleOutcome<O, E> {
+    FallibleOutcome(call.await)
 }

@@ -1,4 +1,5 @@
-//! [`Receiver`]: receives and acknowledges single messages.
+//! [`Receiver`] and its builder: a consumer in receive mode (RocketMQ's POP). It owns no queues. The broker hides each
+//! delivered message for its *invisible time*, and redelivers it unless it is acknowledged by then.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +7,8 @@ use std::time::Duration;
 use futures_util::Stream;
 
 use super::receiving::{Inbox, Taken};
-use super::running::{Handle, Mode, Plan};
-use super::settings::{Receiving, StartFrom};
+use super::running::{ConsumerHandle, ConsumerSpec, Mode};
+use super::settings::{ReceiveSettings, StartFrom};
 use super::shared_methods::status_and_stop;
 use crate::core::Core;
 use crate::error::{Error, Result};
@@ -17,19 +18,19 @@ use crate::filter::Filter;
 /// Settings of a [`Receiver`].
 #[must_use = "a receiver joins its group only with `start`"]
 pub struct ReceiverBuilder {
-    plan: Plan,
-    receiving: Receiving,
+    plan: ConsumerSpec,
+    receiving: ReceiveSettings,
 }
 
 impl ReceiverBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: Plan::new(core, group),
-            receiving: Receiving::default(),
+            plan: ConsumerSpec::new(core, group),
+            receiving: ReceiveSettings::default(),
         }
     }
 
-    /// Subscribes to a topic, with tags or SQL. What the filter drops is passed for the whole group.
+    /// Subscribes to a topic, with a tag or SQL filter. Messages that the filter drops are skipped for the whole group.
     pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
         self.plan.filters.insert(topic.into(), filter.into());
         self
@@ -41,34 +42,37 @@ impl ReceiverBuilder {
         self
     }
 
-    /// A message that is not acknowledged within this time comes again: 30 s by default, 12 hours at most.
+    /// Sets the invisible time, after which an unacknowledged message is redelivered: 30 s by default, 12 hours at
+    /// most.
     pub fn invisible_for(mut self, time: Duration) -> Self {
-        self.receiving.invisible = time;
+        self.receiving.invisible_time = time;
         self
     }
 
-    /// The broker extends that time for as long as this consumer lives, up to 3 hours. So each message must be acknowledged, retried or
-    /// rejected. If the consumer ends, its messages come again within 2 s. Off by default.
+    /// Makes the broker extend the invisible time while this consumer is alive, up to 3 hours. Each message must then
+    /// be acknowledged, retried or rejected. If the consumer ends, its messages are redelivered within 2 s. Off by
+    /// default.
     pub fn renew(mut self, on: bool) -> Self {
-        self.receiving.renews = on;
+        self.receiving.auto_renew = on;
         self
     }
 
-    /// The group gets a message only when the earlier ones of its [message group](crate::Producer::send_in_group) are acknowledged, or dead
-    /// letters. Messages without one keep the order of their queue. A group with `consumeMessageOrderly` does so anyway.
+    /// Delivers a message only when all earlier messages of its [message group](crate::Producer::send_in_group) are
+    /// acknowledged or dead letters. Messages without a message group keep the order of their queue. Always on for a
+    /// consumer group with `consumeMessageOrderly`.
     pub fn in_order(mut self, on: bool) -> Self {
         self.receiving.in_order = on;
         self
     }
 
-    /// How often a message comes again before it becomes a dead letter. Default: the group's `retryMaxTimes`.
+    /// How many times a message is redelivered before it becomes a dead letter. Default: the group's `retryMaxTimes`.
     pub fn max_retries(mut self, retries: i32) -> Self {
         self.plan.settings.max_retries = Some(retries.max(0));
         self
     }
 
-    /// While the bodies of the messages that exist in this process have this many bytes, a call gets only one compressed message from
-    /// each broker: 100 MiB by default.
+    /// The memory budget for the bodies of received messages: 100 MiB by default. While it is used up, a call gets only
+    /// one compressed message from each broker.
     pub fn max_held_bytes(mut self, bytes: usize) -> Self {
         self.plan.settings.limits.bytes = bytes;
         self
@@ -118,17 +122,19 @@ impl std::fmt::Debug for ReceiverBuilder {
 #[derive(Clone)]
 #[must_use = "the receiver leaves its group when its last clone is dropped"]
 pub struct Receiver {
-    handle: Arc<Handle>,
+    handle: Arc<ConsumerHandle>,
     inbox: Arc<Inbox>,
 }
 
 impl Receiver {
     status_and_stop!("Receiver");
 
-    /// Returns as soon as there are messages, with at most `most`; a broker gives 32 at a time. Returns none if none has come within
-    /// `wait`. While brokers are away it keeps trying for that time. Dropping the future loses nothing.
+    /// Returns up to `most` messages as soon as any are available; a broker returns at most 32 at a time. Returns an
+    /// empty list if none arrives within `wait`. While brokers are unreachable, it keeps trying for that time. Safe to
+    /// cancel.
     ///
-    /// It asks all brokers at once. Messages that no call takes within 100 ms go back to their broker, and lose no attempt.
+    /// All brokers are asked at once. Surplus messages that no call takes within 100 ms are returned to their broker,
+    /// which does not count as a delivery attempt.
     pub async fn receive(&self, most: usize, wait: Duration) -> Result<Vec<Taken>> {
         if most == 0 {
             return Err(Error::invalid("most", "must be at least 1"));
@@ -136,13 +142,14 @@ impl Receiver {
         self.inbox.receive(most, wait).await
     }
 
-    /// Acknowledges messages of this receiver, with one request for each broker. If one is stale, the others are acknowledged all the same.
+    /// Acknowledges messages of this receiver, with one request for each broker. If one message's receipt is stale, the
+    /// others are still acknowledged.
     pub async fn ack_all(&self, messages: &[Taken]) -> Result<()> {
         self.inbox.acknowledge(messages).await
     }
 
-    /// The messages as a stream, which ends with the shutdown. It asks for one message at a time, so that none waits here while its
-    /// invisible time runs. After an error it goes on.
+    /// The messages as a stream, which continues after errors and ends at shutdown. It requests one message at a time,
+    /// so that no message uses up its invisible time in a buffer.
     ///
     /// ```no_run
     /// # async fn example(receiver: minimq_client::Receiver) -> minimq_client::Result<()> {
@@ -164,7 +171,7 @@ impl Receiver {
                     match receiver
                         .receive(1, receiver.handle.membership.settings.pull_hold)
                         .await
-                        .map(|mut some| some.pop())
+                        .map(|mut messages| messages.pop())
                     {
                         Ok(None) => {}
                         Err(Error::Closed) => return None,
@@ -176,9 +183,9 @@ impl Receiver {
         ))
     }
 
-    /// What this consumer has done since its start. The lag is that of the whole group.
+    /// The consumer's stats since its start. The lag is that of the whole group.
     pub async fn figures(&self) -> ConsumerFigures {
-        self.handle.figures().await
+        self.handle.stats().await
     }
 
     /// As [`stop`](Self::stop), without its result. Both give back the messages that [`receive`](Self::receive) has not returned yet.

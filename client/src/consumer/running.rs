@@ -1,4 +1,5 @@
-//! Starts a consumer, connects it to its client, and stops it.
+//! The lifecycle of the consumer behind `PushConsumer`, `PullConsumer` and `Receiver`: starting it, registering it with
+//! the client's shared state (`Core`), and stopping it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -26,35 +27,37 @@ use crate::figures::ConsumerFigures;
 use crate::filter::{Filter, Subscription, Upload};
 use crate::trace::{Kind, Tracer};
 
-/// What the builders collect.
-pub(super) struct Plan {
+/// Everything needed to start a consumer, as collected by its builder.
+pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,
     pub(super) settings: Settings,
     /// By topic.
     pub(super) filters: BTreeMap<String, Filter>,
-    /// Queues that the application has chosen itself, with the namespace.
-    pub(super) fixed: Option<Vec<MessageQueue>>,
+    /// The manually assigned queues, with namespaced topics. `None` if queues come from rebalancing.
+    pub(super) manual_queues: Option<Vec<MessageQueue>>,
 }
 
 pub(super) enum Mode {
+    /// The consumer owns queues and commits offsets.
     Pulling(Arc<Assignment>),
+    /// The consumer acknowledges single messages from any queue (RocketMQ's POP).
     Receiving(Arc<Inbox>),
 }
 
 pub(super) struct Consumer {
     pub(super) membership: Arc<Membership>,
     pub(super) mode: Mode,
-    /// `None` if the application asks for messages.
+    /// `None` if the application polls for messages itself.
     handler: Option<Arc<Handler>>,
     tracer: Option<Arc<Tracer>>,
     stop: Once,
 }
 
 /// Keeps a consumer running. When it is dropped, the consumer stops, even outside of the runtime.
-pub(super) struct Handle(Arc<Consumer>);
+pub(super) struct ConsumerHandle(Arc<Consumer>);
 
-impl Deref for Handle {
+impl Deref for ConsumerHandle {
     type Target = Arc<Consumer>;
 
     fn deref(&self) -> &Arc<Consumer> {
@@ -62,34 +65,36 @@ impl Deref for Handle {
     }
 }
 
-impl Drop for Handle {
+impl Drop for ConsumerHandle {
     fn drop(&mut self) {
         self.0.begin_stop();
     }
 }
 
-impl Plan {
+impl ConsumerSpec {
     pub(super) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
             core,
             group,
             settings: Settings::default(),
             filters: BTreeMap::new(),
-            fixed: None,
+            manual_queues: None,
         }
     }
 
-    /// If the future is dropped before it ends, the consumer leaves the group.
-    pub(super) async fn start(self, handler: Option<HandlerFn>) -> Result<Arc<Handle>> {
-        let fixed = self.fixed.clone().unwrap_or_default();
+    /// Starts the consumer. If the future is dropped before it completes, the consumer leaves the group.
+    pub(super) async fn start(self, handler: Option<HandlerFn>) -> Result<Arc<ConsumerHandle>> {
+        let manual_queues = self.manual_queues.clone().unwrap_or_default();
         let consumer = self.build(handler).await?;
         let membership = consumer.membership.clone();
         let subscribed = membership.topics();
         let mut topics = BTreeSet::from_iter(subscribed.iter().map(|topic| topic.name()));
-        topics.extend(fixed.iter().map(|queue| &*queue.topic));
-        // Before the group knows this member, and leaves queues to it.
+        topics.extend(manual_queues.iter().map(|queue| &*queue.topic));
+        // Prepare the topics before registering: from then on, the other members leave queues to this one.
         try_join_all(Vec::from_iter(
-            topics.into_iter().map(|topic| consumer.look_up(topic)),
+            topics
+                .into_iter()
+                .map(|topic| consumer.prepare_topic(topic)),
         ))
         .await?;
         let handle = consumer.register()?;
@@ -105,7 +110,7 @@ impl Plan {
                         .map(|topic| assignment.store_start(topic.name())),
                 )
                 .await;
-                assignment.set(fixed);
+                assignment.set(manual_queues);
                 membership.spawn(keep_balanced(assignment.clone()));
                 assignment.start().await;
             }
@@ -119,9 +124,9 @@ impl Plan {
             }
         }
         membership.spawn(watch_absent_sets(membership.clone()));
-        let chooses_queues =
+        let is_manually_assigned =
             matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_fixed);
-        if !chooses_queues && !membership.settings.broadcast {
+        if !is_manually_assigned && !membership.settings.broadcast {
             membership.spawn(watch_subscriptions(membership.clone()));
         }
         membership.health.started();
@@ -144,7 +149,7 @@ impl Plan {
         settings.check()?;
         let mut subscriptions = Vec::new();
         for (topic, filter) in self.filters {
-            subscriptions.push(subscription(&core, &topic, filter)?);
+            subscriptions.push(new_subscription(&core, &topic, filter)?);
         }
         if !settings.broadcast && (handler.is_some() || settings.receiving.is_some()) {
             subscriptions.push(Subscription::new(name::retry_topic(&group), Filter::all())?);
@@ -166,7 +171,12 @@ impl Plan {
         let mode = match membership.settings.receiving {
             Some(receiving) => Mode::Receiving(Inbox::new(membership.clone(), receiving)),
             None => Mode::Pulling(
-                Assignment::open(membership.clone(), handler.clone(), self.fixed.is_some()).await?,
+                Assignment::open(
+                    membership.clone(),
+                    handler.clone(),
+                    self.manual_queues.is_some(),
+                )
+                .await?,
             ),
         };
         Ok(Arc::new(Consumer {
@@ -179,13 +189,14 @@ impl Plan {
     }
 }
 
-fn subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscription> {
+fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscription> {
     let topic = core.wrap(topic);
     name::check_topic(&topic)?;
     Subscription::new(topic, filter)
 }
 
-/// Brokers cannot tell two consumers of one client and group apart. The new one would get the locks of one that still drains.
+/// Waits for a stopping consumer of the same group in this client, and fails if one is still running. Brokers cannot
+/// tell the two apart, so the new consumer would get the queue locks of the one that is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
         .consumers
@@ -207,8 +218,8 @@ fn group_taken(group: &str) -> Error {
 }
 
 impl Consumer {
-    /// Fetches the route of a topic, and notes where to start in it. The topic need not exist yet.
-    async fn look_up(&self, topic: &str) -> Result<()> {
+    /// Fetches the route of a topic, and records the start offsets of its queues. The topic need not exist yet.
+    async fn prepare_topic(&self, topic: &str) -> Result<()> {
         let route = self.membership.core.route(topic).await;
         if let Mode::Pulling(assignment) = &self.mode {
             assignment.note_start(topic).await;
@@ -224,14 +235,16 @@ impl Consumer {
         Ok(())
     }
 
-    /// From now on the client's heartbeats contain the group.
-    fn register(self: Arc<Self>) -> Result<Handle> {
+    /// Adds the consumer to the client, whose heartbeats then include the group.
+    fn register(self: Arc<Self>) -> Result<ConsumerHandle> {
         let Membership { core, group, .. } = &*self.membership;
         match core.consumers.entry(group.clone()) {
             dashmap::Entry::Occupied(_) => return Err(group_taken(group)),
-            dashmap::Entry::Vacant(entry) => _ = entry.insert(Arc::new(Member(self.clone()))),
+            dashmap::Entry::Vacant(entry) => {
+                _ = entry.insert(Arc::new(RegisteredConsumer(self.clone())))
+            }
         }
-        let handle = Handle(self);
+        let handle = ConsumerHandle(self);
         // A shutdown of the client that began meanwhile has missed this consumer.
         handle.membership.core.check_open()?;
         Ok(handle)
@@ -243,8 +256,8 @@ impl Consumer {
         if membership.stopping.is_cancelled() {
             return Err(Error::Closed);
         }
-        let subscription = subscription(&membership.core, topic, filter)?;
-        if let Err(error) = self.look_up(&subscription.topic).await {
+        let subscription = new_subscription(&membership.core, topic, filter)?;
+        if let Err(error) = self.prepare_topic(&subscription.topic).await {
             tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
         }
         if let Err(refused) = membership.check_filter(&subscription).await {
@@ -292,9 +305,9 @@ impl Consumer {
         }
     }
 
-    pub(super) async fn figures(&self) -> ConsumerFigures {
+    pub(super) async fn stats(&self) -> ConsumerFigures {
         let lag = match &self.mode {
-            _ if !self.membership.knows_its_work() => None,
+            _ if !self.membership.is_assignment_known() => None,
             Mode::Pulling(assignment) => assignment.lag().await,
             Mode::Receiving(inbox) => inbox.lag().await,
         };
@@ -326,13 +339,13 @@ impl Consumer {
             let stopped = self.membership.stopped.clone().drop_guard();
             let consumer = self.clone();
             self.membership.core.clean_up(async move {
-                consumer.wind_down().await;
+                consumer.drain_and_leave().await;
                 drop(stopped);
             });
         });
     }
 
-    async fn wind_down(&self) {
+    async fn drain_and_leave(&self) {
         let Membership {
             core,
             group,
@@ -364,14 +377,14 @@ impl Consumer {
     }
 }
 
-/// A consumer as its client sees it.
-struct Member(Arc<Consumer>);
+/// Adapts a consumer to the interface through which the client builds heartbeats and serves brokers' requests.
+struct RegisteredConsumer(Arc<Consumer>);
 
-impl ConsumerMember for Member {
+impl ConsumerMember for RegisteredConsumer {
     fn heartbeat(&self) -> ConsumerData {
         let membership = &self.0.membership;
         ConsumerData {
-            consume_from_where: Some(membership.settings.from.wire()),
+            consume_from_where: Some(membership.settings.from.to_wire()),
             consume_type: Some(self.0.consume_type()),
             group_name: membership.group.clone(),
             message_model: Some(membership.settings.model()),
@@ -467,7 +480,7 @@ impl ConsumerMember for Member {
                 0,
                 0,
             ) {
-                Ok(delivery) => Some(handler.call_for_tool(delivery).await),
+                Ok(delivery) => Some(handler.consume_directly(delivery).await),
                 Err(error) => {
                     tracing::warn!(%error, "a message to be consumed directly cannot be read");
                     None
@@ -483,7 +496,7 @@ impl ConsumerMember for Member {
 
     fn stop(&self) -> BoxFuture<'static, ()> {
         let consumer = self.0.clone();
-        // A lost commit is logged.
+        // The only possible error, a lost commit, has already been logged.
         async move { _ = consumer.stop().await }.boxed()
     }
 }

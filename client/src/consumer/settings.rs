@@ -1,4 +1,4 @@
-//! The settings of all consumers.
+//! The settings shared by all kinds of consumer, with their defaults and validation. The builders' methods set them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +10,10 @@ use crate::hooks::ConsumeHook;
 use crate::process_queue::Limits;
 use crate::rebalance::Allocation;
 
-/// Nothing is repeated more often than this, so that a period of zero does not keep a core busy.
+/// Lower bound of all periods, so that a period of zero does not cause a busy loop.
 pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
-/// Brokers add the time for which they may hold a pull to their clocks. After it the consumer pulls again, so a limit costs nothing.
+/// Maximum long-poll time. Brokers add that time to their clock, so it must be bounded. The consumer simply pulls again
+/// afterwards.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
 /// The longest time for which a broker hides a message.
 pub(super) const MAX_INVISIBLE: Duration =
@@ -32,7 +33,7 @@ pub enum StartFrom {
 }
 
 impl StartFrom {
-    pub(crate) fn wire(self) -> ConsumeFromWhere {
+    pub(crate) fn to_wire(self) -> ConsumeFromWhere {
         match self {
             Self::End => ConsumeFromWhere::ConsumeFromLastOffset,
             Self::Beginning => ConsumeFromWhere::ConsumeFromFirstOffset,
@@ -44,19 +45,20 @@ impl StartFrom {
 /// Called with a topic and all its queues that are now assigned to this consumer.
 pub(crate) type AssignmentCallback = Arc<dyn Fn(&str, &[MessageQueue]) + Send + Sync>;
 
-/// How a consumer receives single messages.
+/// Settings of receive mode (RocketMQ's POP), in which single messages are acknowledged.
 #[derive(Clone, Copy)]
-pub(crate) struct Receiving {
-    pub(crate) invisible: Duration,
-    pub(crate) renews: bool,
+pub(crate) struct ReceiveSettings {
+    pub(crate) invisible_time: Duration,
+    /// Whether the broker keeps extending the invisible time while the consumer is alive.
+    pub(crate) auto_renew: bool,
     pub(crate) in_order: bool,
 }
 
-impl Default for Receiving {
+impl Default for ReceiveSettings {
     fn default() -> Self {
         Self {
-            invisible: Duration::from_secs(30),
-            renews: false,
+            invisible_time: Duration::from_secs(30),
+            auto_renew: false,
             in_order: false,
         }
     }
@@ -64,8 +66,8 @@ impl Default for Receiving {
 
 #[derive(Clone)]
 pub(crate) struct Settings {
-    /// `None` if it pulls.
-    pub(crate) receiving: Option<Receiving>,
+    /// `None` in pull mode.
+    pub(crate) receiving: Option<ReceiveSettings>,
     pub(crate) broadcast: bool,
     /// Whether the handler gets messages in order.
     pub(crate) is_ordered: bool,
@@ -80,9 +82,11 @@ pub(crate) struct Settings {
     /// `None`: see [`Settings::handler_timeout`].
     pub(crate) handler_timeout: Option<Duration>,
     pub(crate) max_retries: Option<i32>,
+    /// How long an ordered queue pauses after its handler has failed.
     pub(crate) suspend: Duration,
     pub(crate) commit_every: Duration,
     pub(crate) rebalance_every: Duration,
+    /// How long a broker may hold a long poll.
     pub(crate) pull_hold: Duration,
     /// `None`: see [`Settings::drain`].
     pub(crate) drain: Option<Duration>,
@@ -124,7 +128,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How long a stop or a seek waits for the application. For handlers, a rebalance has this limit only if it was set.
+    /// How long a stop or a seek waits for the application to finish its messages. A rebalance applies this limit to
+    /// handlers only if it was set explicitly.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
     }
@@ -139,15 +144,15 @@ impl Settings {
 
     /// How many messages a pull requests. Large pulls cost the broker less, but must not defeat a low limit of held messages.
     pub(crate) fn pull_batch(&self) -> i32 {
-        let usual = (self.limits.messages / 2).clamp(32, 256);
-        self.pull_batch.unwrap_or(usual as i32)
+        let default_batch = (self.limits.messages / 2).clamp(32, 256);
+        self.pull_batch.unwrap_or(default_batch as i32)
     }
 
     /// How many bytes a pull requests, so that one answer does not use up a small budget. `None` leaves it to the broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
-        const LARGEST_ANSWER: usize = 16 << 20;
+        const MAX_ANSWER_BYTES: usize = 16 << 20;
         let bytes = self.limits.bytes.div_ceil(4);
-        (bytes < LARGEST_ANSWER).then_some(bytes as i32)
+        (bytes < MAX_ANSWER_BYTES).then_some(bytes as i32)
     }
 
     pub(crate) fn handler_timeout(&self) -> Duration {
@@ -159,7 +164,7 @@ impl Settings {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        let within = |what: &'static str, value: usize, most: usize| {
+        let check_range = |what: &'static str, value: usize, most: usize| {
             if (1..=most).contains(&value) {
                 return Ok(());
             }
@@ -169,10 +174,10 @@ impl Settings {
             ))
         };
         if let Some(receiving) = self.receiving {
-            within(
+            check_range(
                 "invisible time in ms",
                 receiving
-                    .invisible
+                    .invisible_time
                     .as_millis()
                     .try_into()
                     .unwrap_or(usize::MAX),
@@ -191,14 +196,14 @@ impl Settings {
                 ));
             }
         }
-        within("concurrency", self.concurrency, 65_535)?;
-        within("handler batch size", self.handler_batch, 1024)?;
-        within(
+        check_range("concurrency", self.concurrency, 65_535)?;
+        check_range("handler batch size", self.handler_batch, 1024)?;
+        check_range(
             "pull batch size",
             usize::try_from(self.pull_batch()).unwrap_or(0),
             1024,
         )?;
-        within("messages held per queue", self.limits.messages, 1 << 20)?;
-        within("max_held_bytes", self.limits.bytes, usize::MAX)
+        check_range("messages held per queue", self.limits.messages, 1 << 20)?;
+        check_range("max_held_bytes", self.limits.bytes, usize::MAX)
     }
 }

@@ -1,4 +1,5 @@
-//! The public methods that several kinds of consumer have, so that each is written and documented once.
+//! Macros that generate the public methods common to several consumer types and their builders, so that each method is
+//! written and documented once.
 
 /// The settings that push and pull consumers share.
 macro_rules! shared_settings {
@@ -44,9 +45,9 @@ macro_rules! shared_settings {
             self
         }
 
-        /// The consumer fetches and unpacks no more while the bodies of its unconsumed messages have this many bytes: 100 MiB by
-        /// default. One unpacked body, or one answer of a broker, may go beyond it. The limit is for all queues together, and one of
-        /// several queues takes at most half.
+        /// The memory budget for the bodies of unconsumed messages: 100 MiB by default. Fetching and decompression
+        /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed it. All queues share
+        /// the budget; if there are several, each takes at most half.
         pub fn max_held_bytes(mut self, bytes: usize) -> Self {
             self.plan.settings.limits.bytes = bytes;
             self
@@ -77,15 +78,15 @@ macro_rules! shared_settings {
             self
         }
 
-        /// How often queues are shared, in addition to notifications from brokers: every 20 s by default, and every
-        /// 10 ms at most.
+        /// How often queues are rebalanced, in addition to rebalances triggered by brokers: every 20 s by default, and
+        /// every 10 ms at most.
         pub fn rebalance_every(mut self, period: Duration) -> Self {
             self.plan.settings.rebalance_every = period.max(super::settings::MIN_PERIOD);
             self
         }
 
-        /// How long a stop or a rebalance waits for running handlers. Then it cancels them, and their messages are delivered again. A
-        /// rebalance also waits so long for polled messages. Choose more than your longest job.
+        /// How long a stop or a rebalance waits for running handlers before it cancels them, and their messages are
+        /// delivered again. A rebalance waits equally long for polled messages. Choose more than your longest job.
         ///
         /// Without this setting, a rebalance lets handlers finish within their
         /// [timeout](crate::PushConsumerBuilder::handler_timeout), and the other waits take up to 10 s.
@@ -116,7 +117,7 @@ macro_rules! status_and_stop {
         /// You need not call this before you send. Safe to cancel.
         ///
         /// # Errors
-        /// A problem that will not pass by itself, such as a wrong secret. The consumer keeps trying all the same.
+        /// A problem that is not transient, such as a wrong secret. The consumer still keeps trying.
         ///
         /// ```no_run
         #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") {")]
@@ -129,7 +130,7 @@ macro_rules! status_and_stop {
             self.handle.membership.health.ready().await
         }
 
-        /// How the consumer is now. It asks no server, so it suits a readiness probe.
+        /// The consumer's current state and problems. No request is sent, so this suits a readiness probe.
         ///
         /// ```no_run
         #[doc = concat!("# fn example(consumer: minimq_client::", $kind, ") {")]

@@ -11,11 +11,12 @@ use tokio::time::Instant;
 use crate::clock::now_ms;
 use crate::figures::Totals;
 
-const WINDOW: u64 = 60;
-const HOUR: u64 = 3600;
+const RATE_WINDOW_SECS: u64 = 60;
+const FAILURE_WINDOW_SECS: u64 = 3600;
 
+/// The counters of one second, which is counted from the consumer's start.
 #[derive(Debug, Default, Clone, Copy)]
-struct Sums {
+struct Bucket {
     second: u64,
     pulls: u64,
     pulled: u64,
@@ -26,24 +27,24 @@ struct Sums {
 }
 
 #[derive(Debug, Default)]
-struct Topic {
-    seconds: VecDeque<Sums>,
-    /// Failures by minute.
+struct TopicStats {
+    buckets: VecDeque<Bucket>,
+    /// Pairs of (minute since the start, number of failures).
     failures: VecDeque<(u64, u64)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Stats {
-    begun: Instant,
+    started: Instant,
     pub(super) started_ms: i64,
     pub(super) totals: Totals,
-    topics: Mutex<HashMap<String, Topic>>,
+    topics: Mutex<HashMap<String, TopicStats>>,
 }
 
 impl Default for Stats {
     fn default() -> Self {
         Self {
-            begun: Instant::now(),
+            started: Instant::now(),
             started_ms: now_ms(),
             totals: Totals::default(),
             topics: Mutex::default(),
@@ -52,36 +53,36 @@ impl Default for Stats {
 }
 
 impl Stats {
-    fn second(&self) -> u64 {
-        self.begun.elapsed().as_secs()
+    fn current_second(&self) -> u64 {
+        self.started.elapsed().as_secs()
     }
 
-    fn add(&self, second: u64, topic: &str, change: impl FnOnce(&mut Sums), failures: u64) {
+    fn add(&self, second: u64, topic: &str, change: impl FnOnce(&mut Bucket), failures: u64) {
         let mut topics = self.topics.lock();
         if !topics.contains_key(topic) {
-            topics.insert(topic.to_owned(), Topic::default());
+            topics.insert(topic.to_owned(), TopicStats::default());
         }
         let Some(entry) = topics.get_mut(topic) else {
             return;
         };
         if entry
-            .seconds
+            .buckets
             .back()
             .is_none_or(|last| last.second != second)
         {
-            entry.seconds.push_back(Sums {
+            entry.buckets.push_back(Bucket {
                 second,
-                ..Sums::default()
+                ..Bucket::default()
             });
             while entry
-                .seconds
+                .buckets
                 .front()
-                .is_some_and(|first| first.second + WINDOW < second)
+                .is_some_and(|first| first.second + RATE_WINDOW_SECS < second)
             {
-                entry.seconds.pop_front();
+                entry.buckets.pop_front();
             }
         }
-        if let Some(last) = entry.seconds.back_mut() {
+        if let Some(last) = entry.buckets.back_mut() {
             change(last);
         }
         if failures > 0 {
@@ -93,75 +94,82 @@ impl Stats {
             while entry
                 .failures
                 .front()
-                .is_some_and(|(first, _)| first * 60 + HOUR < second)
+                .is_some_and(|(first, _)| first * 60 + FAILURE_WINDOW_SECS < second)
             {
                 entry.failures.pop_front();
             }
         }
     }
 
-    pub(crate) fn pulled(&self, topic: &str, messages: usize, took: Duration) {
+    pub(crate) fn record_pull(&self, topic: &str, messages: usize, elapsed: Duration) {
         self.totals
             .received
             .fetch_add(messages as u64, Ordering::Relaxed);
-        self.pulled_at(self.second(), topic, messages, took);
+        self.record_pull_at(self.current_second(), topic, messages, elapsed);
     }
 
-    fn pulled_at(&self, second: u64, topic: &str, messages: usize, took: Duration) {
-        let change = |sums: &mut Sums| {
-            sums.pulls += 1;
-            sums.pulled += messages as u64;
-            sums.pull_ms += millis(took);
+    fn record_pull_at(&self, second: u64, topic: &str, messages: usize, elapsed: Duration) {
+        let change = |bucket: &mut Bucket| {
+            bucket.pulls += 1;
+            bucket.pulled += messages as u64;
+            bucket.pull_ms += millis(elapsed);
         };
         self.add(second, topic, change, 0);
     }
 
-    /// `took` is the time of all these messages together.
-    pub(crate) fn consumed(&self, topic: &str, messages: usize, took: Duration) {
+    /// `elapsed` is the total handler time of these messages.
+    pub(crate) fn record_consumed(&self, topic: &str, messages: usize, elapsed: Duration) {
         self.totals
             .consumed
             .fetch_add(messages as u64, Ordering::Relaxed);
-        self.handled_at(self.second(), topic, messages as u64, 0, took);
+        self.record_handled_at(self.current_second(), topic, messages as u64, 0, elapsed);
     }
 
-    pub(crate) fn failed(&self, topic: &str, took: Duration) {
+    pub(crate) fn record_failure(&self, topic: &str, elapsed: Duration) {
         self.totals.failed.fetch_add(1, Ordering::Relaxed);
-        self.handled_at(self.second(), topic, 0, 1, took);
+        self.record_handled_at(self.current_second(), topic, 0, 1, elapsed);
     }
 
-    fn handled_at(&self, second: u64, topic: &str, done: u64, failed: u64, took: Duration) {
-        let change = |sums: &mut Sums| {
-            sums.done += done;
-            sums.failed += failed;
-            sums.consume_time += took;
+    fn record_handled_at(
+        &self,
+        second: u64,
+        topic: &str,
+        done: u64,
+        failed: u64,
+        elapsed: Duration,
+    ) {
+        let change = |bucket: &mut Bucket| {
+            bucket.done += done;
+            bucket.failed += failed;
+            bucket.consume_time += elapsed;
         };
         self.add(second, topic, change, failed);
     }
 
-    pub(crate) fn all(&self, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
-        self.all_at(self.second(), subscribed)
+    pub(crate) fn snapshot(&self, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
+        self.snapshot_at(self.current_second(), subscribed)
     }
 
-    fn all_at(&self, now: u64, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
+    fn snapshot_at(&self, now: u64, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
         let topics = self.topics.lock();
         let status = |topic: &String| {
             let Some(entry) = topics.get(topic) else {
                 return ConsumeStatus::default();
             };
             let recent = entry
-                .seconds
+                .buckets
                 .iter()
-                .filter(|sums| sums.second + WINDOW >= now);
-            let mut all = Sums::default();
-            for sums in recent {
-                all.pulls += sums.pulls;
-                all.pulled += sums.pulled;
-                all.pull_ms += sums.pull_ms;
-                all.done += sums.done;
-                all.failed += sums.failed;
-                all.consume_time += sums.consume_time;
+                .filter(|bucket| bucket.second + RATE_WINDOW_SECS >= now);
+            let mut total = Bucket::default();
+            for bucket in recent {
+                total.pulls += bucket.pulls;
+                total.pulled += bucket.pulled;
+                total.pull_ms += bucket.pull_ms;
+                total.done += bucket.done;
+                total.failed += bucket.failed;
+                total.consume_time += bucket.consume_time;
             }
-            let rate = |count: u64| count as f64 / WINDOW.min(now.max(1)) as f64;
+            let rate = |count: u64| count as f64 / RATE_WINDOW_SECS.min(now.max(1)) as f64;
             let mean = |sum: u64, count: u64| {
                 if count == 0 {
                     0.0
@@ -172,16 +180,16 @@ impl Stats {
             let last_hour = entry
                 .failures
                 .iter()
-                .filter(|(minute, _)| minute * 60 + HOUR >= now);
+                .filter(|(minute, _)| minute * 60 + FAILURE_WINDOW_SECS >= now);
             ConsumeStatus {
                 consume_failed_msgs: last_hour
                     .map(|(_, count)| i64::try_from(*count).unwrap_or(i64::MAX))
                     .sum(),
-                consume_failed_tps: rate(all.failed),
-                consume_ok_tps: rate(all.done),
-                consume_rt: mean(millis(all.consume_time), all.done + all.failed),
-                pull_rt: mean(all.pull_ms, all.pulls),
-                pull_tps: rate(all.pulled),
+                consume_failed_tps: rate(total.failed),
+                consume_ok_tps: rate(total.done),
+                consume_rt: mean(millis(total.consume_time), total.done + total.failed),
+                pull_rt: mean(total.pull_ms, total.pulls),
+                pull_tps: rate(total.pulled),
             }
         };
         subscribed
@@ -203,18 +211,18 @@ mod tests {
     fn rates_are_those_of_the_last_minute_and_failures_of_the_last_hour() {
         let stats = Stats::default();
         for second in 1..=10 {
-            stats.pulled_at(second, "t", 6, Duration::from_millis(4));
-            stats.handled_at(second, "t", 1, 0, Duration::from_millis(2));
+            stats.record_pull_at(second, "t", 6, Duration::from_millis(4));
+            stats.record_handled_at(second, "t", 1, 0, Duration::from_millis(2));
         }
-        stats.handled_at(10, "t", 0, 1, Duration::from_millis(13));
-        let now = stats.all_at(10, &["t".to_owned(), "u".to_owned()]);
+        stats.record_handled_at(10, "t", 0, 1, Duration::from_millis(13));
+        let now = stats.snapshot_at(10, &["t".to_owned(), "u".to_owned()]);
         assert_eq!(
             (now["t"].pull_tps, now["t"].pull_rt, now["t"].consume_rt),
             (6.0, 4.0, 3.0)
         );
         assert_eq!(now["t"].consume_failed_msgs, 1);
         assert_eq!(now["u"], ConsumeStatus::default());
-        let later = stats.all_at(130, &["t".to_owned()]);
+        let later = stats.snapshot_at(130, &["t".to_owned()]);
         assert_eq!(
             (later["t"].pull_tps, later["t"].consume_failed_msgs),
             (0.0, 1)

@@ -1,4 +1,5 @@
-//! What a consumer tells the application about itself.
+//! The public types through which an application observes a consumer's health: its state, its current problems and its
+//! event stream.
 
 use std::fmt;
 use std::pin::Pin;
@@ -11,22 +12,22 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::error::Error;
 
-/// Whether a consumer gets its messages.
+/// The overall health and lifecycle state of a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerState {
-    /// It has not tried all its queues or brokers yet.
+    /// The consumer has not tried all its queues or brokers yet.
     Starting,
-    /// It has no problem. This includes a member that is suspended, or for which the group has no queue left.
+    /// The consumer has no problem. It may be suspended, or have no queue assigned.
     Ready,
-    /// It has problems, but some of its queues or brokers work. Or its group misses messages, because a broker is away or the members
-    /// subscribe differently.
+    /// Some of the consumer's queues or brokers fail while others work. Also used when the group misses messages
+    /// because a broker is down or the members subscribe differently.
     Degraded,
-    /// None of its queues or brokers works. It keeps trying.
+    /// None of the consumer's queues or brokers works. It keeps trying.
     Failing,
-    /// It waits for its handlers, and hands its queues over.
+    /// The consumer is waiting for its handlers and handing over its queues.
     Stopping,
-    /// It has left its group.
+    /// The consumer has left its group.
     Stopped,
 }
 
@@ -34,7 +35,7 @@ pub enum ConsumerState {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerStatus {
-    /// The summary.
+    /// The overall state.
     pub state: ConsumerState,
     /// What does not work at present.
     pub problems: Vec<ConsumerProblem>,

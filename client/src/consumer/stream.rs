@@ -9,12 +9,12 @@ use futures_core::Stream;
 use futures_util::future::BoxFuture;
 
 use super::pulling::{AssignedQueue, Polls};
-use super::running::Handle;
+use super::running::ConsumerHandle;
 use crate::Delivery;
 
-/// A message of a stream. Until it is acknowledged, no higher offset is committed. If it is dropped before, it is
-/// delivered again to the next owner of the queue. Until then the queue goes on only as far as the consumer may hold
-/// messages, and then reports [`Error::Stalled`](crate::Error::Stalled).
+/// A message from a `MessageStream`. No higher offset is committed until the message is acknowledged. If it is dropped
+/// unacknowledged, it is redelivered only to the queue's next owner. Meanwhile the queue continues until the consumer's
+/// buffer limits are reached, and then reports [`Error::Stalled`](crate::Error::Stalled).
 #[derive(Clone)]
 #[must_use = "a message that is not acknowledged holds up its queue"]
 pub struct Received {
@@ -28,7 +28,7 @@ impl Received {
         self.queue.finish([self.delivery.queue_offset()]);
     }
 
-    /// The message without its acknowledgement.
+    /// The underlying message.
     pub fn delivery(&self) -> &Delivery {
         &self.delivery
     }
@@ -51,13 +51,13 @@ impl std::fmt::Debug for Received {
 /// The messages of a [`PullConsumer`](crate::PullConsumer) as a stream. Ends when the consumer is shut down.
 #[must_use = "streams do nothing unless they are read"]
 pub struct MessageStream {
-    handle: Arc<Handle>,
+    handle: Arc<ConsumerHandle>,
     polls: Arc<Polls>,
     next: Option<BoxFuture<'static, Option<Received>>>,
 }
 
 impl MessageStream {
-    pub(super) fn new(handle: Arc<Handle>, polls: Arc<Polls>) -> Self {
+    pub(super) fn new(handle: Arc<ConsumerHandle>, polls: Arc<Polls>) -> Self {
         Self {
             handle,
             polls,

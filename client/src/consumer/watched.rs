@@ -1,4 +1,5 @@
-//! Calls hooks before and after a handler.
+//! Runs the application's `ConsumeHook`s before and after each call of a message handler, and provides the tracing span
+//! for the call.
 
 use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
@@ -10,71 +11,72 @@ use crate::clock::now_ms;
 use crate::hooks::{Consuming, HandlerEnd};
 use crate::panics::contain;
 
-/// A call of the handler. `None` if there are no hooks.
-pub(super) struct Watched<'a>(Option<Run<'a>>);
+/// Spans one handler call, from the `before` hooks to the `after` hooks. Holds `None` if there are no hooks.
+pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);
 
-struct Run<'a> {
+struct HandlerCall<'a> {
     membership: &'a Membership,
     queue: &'a MessageQueue,
     deliveries: Vec<Delivery>,
     id: String,
-    begun: Instant,
+    started: Instant,
     span: Option<Span>,
 }
 
-impl<'a> Watched<'a> {
-    /// Calls the hooks before the handler.
+impl<'a> HookScope<'a> {
+    /// Clears the errors that earlier attempts recorded in the messages, and calls the `before` hooks.
     pub(super) fn begin(
         membership: &'a Membership,
         queue: &'a MessageQueue,
         deliveries: &[Delivery],
     ) -> Self {
-        deliveries.iter().for_each(|one| one.failure().clear());
+        deliveries
+            .iter()
+            .for_each(|delivery| delivery.failure().clear());
         if membership.settings.hooks.is_empty() {
             return Self(None);
         }
-        let mut run = Run {
+        let mut call = HandlerCall {
             membership,
             queue,
             deliveries: deliveries.to_vec(),
             id: membership.core.unique_keys.next(now_ms()),
-            begun: Instant::now(),
+            started: Instant::now(),
             span: None,
         };
         for hook in &membership.settings.hooks {
-            _ = contain("ConsumeHook::before", || hook.before(&run.consuming()));
+            _ = contain("ConsumeHook::before", || hook.before(&call.hook_context()));
         }
-        run.span =
-            membership.settings.hooks.iter().find_map(|hook| {
-                contain("ConsumeHook::span", || hook.span(&run.consuming())).ok()?
-            });
-        Self(Some(run))
+        call.span = membership.settings.hooks.iter().find_map(|hook| {
+            contain("ConsumeHook::span", || hook.span(&call.hook_context())).ok()?
+        });
+        Self(Some(call))
     }
 
     /// The span in which the handler runs.
     pub(super) fn span(&self) -> Span {
         self.0
             .as_ref()
-            .and_then(|run| run.span.clone())
+            .and_then(|call| call.span.clone())
             .unwrap_or_else(Span::none)
     }
 
     /// Calls the hooks after the handler.
     pub(super) fn end(self, end: HandlerEnd) {
-        let Some(run) = self.0 else { return };
-        if let Some(span) = &run.span {
+        let Some(call) = self.0 else { return };
+        if let Some(span) = &call.span {
             record_failure(span, end);
         }
-        let elapsed = run.begun.elapsed();
-        for hook in &run.membership.settings.hooks {
+        let elapsed = call.started.elapsed();
+        for hook in &call.membership.settings.hooks {
             _ = contain("ConsumeHook::after", || {
-                hook.after(&run.consuming(), end, elapsed)
+                hook.after(&call.hook_context(), end, elapsed)
             });
         }
     }
 }
 
-/// Fills the fields by which OpenTelemetry knows a failure, if the span has them.
+/// Sets OpenTelemetry's error fields, if the span declares them.
 fn record_failure(span: &Span, end: HandlerEnd) {
     let kind = match end {
         HandlerEnd::Done => return,
@@ -86,8 +88,8 @@ fn record_failure(span: &Span, end: HandlerEnd) {
     span.record("otel.status_code", "error");
 }
 
-impl Run<'_> {
-    fn consuming(&self) -> Consuming<'_> {
+impl HandlerCall<'_> {
+    fn hook_context(&self) -> Consuming<'_> {
         Consuming {
             group: &self.membership.group,
             queue: self.queue,

@@ -47,7 +47,9 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     let topics = membership.topics();
     if assignment.is_fixed {
         // The subscriptions only filter.
-        topics.iter().for_each(|topic| topic.indicator.works());
+        topics
+            .iter()
+            .for_each(|topic| topic.indicator.report_healthy());
         return Ok(());
     }
     for topic in assignment.topics() {
@@ -61,7 +63,7 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
             assignment.set_topic(topic.name(), queues);
             assignment.disown_others(topic.name());
         });
-        topic.report(&result);
+        topic.report_health(&result);
         result
     });
     join_all(rounds).await.into_iter().collect()
@@ -79,7 +81,7 @@ async fn share_of(
     } = membership;
     let topic = subscribed.name();
     let route = core.route(topic).await?;
-    subscribed.note_route(&route, &membership.health);
+    subscribed.record_route(&route, &membership.health);
     if settings.broadcast {
         return Ok(route.readable.iter().cloned().collect());
     }

@@ -90,7 +90,7 @@ pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
                 let part = ConsumerPart::Queue((*queue.queue).clone());
                 problem
                     .get_or_insert_with(|| membership.health.indicator(part))
-                    .fails(&error);
+                    .report_failure(&error);
             }
             // The pulls of the queue report a broker that is away.
             Err(error) => {
@@ -112,6 +112,6 @@ pub(super) async fn end_commits(queue: &AssignedQueue, result: Result<()>) {
         queue
             .membership
             .health
-            .commit_lost(&queue.queue, offset, error);
+            .report_lost_commit(&queue.queue, offset, error);
     }
 }

@@ -14,7 +14,7 @@ use super::queue::AssignedQueue;
 use super::send_back::SendBack;
 use crate::Delivery;
 use crate::clock::now_ms;
-use crate::consumer::handler::{Handled, Handler};
+use crate::consumer::handler::{Handler, HandlerResult};
 use crate::consumer::outcome::Outcome;
 use crate::hooks::HandlerEnd;
 
@@ -99,7 +99,7 @@ impl Finished {
         queue
             .membership
             .stats
-            .consumed(&queue.queue.topic, self.offsets.len(), took);
+            .record_consumed(&queue.queue.topic, self.offsets.len(), took);
         queue.finish(self.offsets.drain(..));
     }
 }
@@ -118,17 +118,20 @@ async fn consume(
     permit: OwnedSemaphorePermit,
 ) -> Consumed {
     queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
-    let Handled {
+    let HandlerResult {
         outcomes,
         end,
-        took,
+        elapsed,
     } = handler.call(&queue.queue, &batch).await;
     if end == HandlerEnd::Done {
-        return Consumed { batch, took };
+        return Consumed {
+            batch,
+            took: elapsed,
+        };
     }
     let settling = async {
         for (index, delivery) in batch.into_iter().enumerate() {
-            settle(&queue, delivery, outcomes.of(index), took).await;
+            settle(&queue, delivery, outcomes.get(index), elapsed).await;
         }
     };
     // A broker that hangs must not keep the handlers from the other brokers' messages.
@@ -147,10 +150,12 @@ async fn settle(
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
     let Some(level) = outcome.level() else {
-        membership.stats.consumed(&queue.queue.topic, 1, took);
+        membership
+            .stats
+            .record_consumed(&queue.queue.topic, 1, took);
         return queue.finish([offset]);
     };
-    membership.stats.failed(&queue.queue.topic, took);
+    membership.stats.record_failure(&queue.queue.topic, took);
     if membership.settings.broadcast {
         tracing::warn!(
             id = delivery.id(),

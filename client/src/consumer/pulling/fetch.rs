@@ -20,7 +20,7 @@ use super::send_back::SendBack;
 use super::slot::Slot;
 use crate::Delivery;
 use crate::clock::now_ms;
-use crate::consumer::budget::Charge;
+use crate::consumer::budget::MemoryCharge;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MIN_PERIOD;
 use crate::delivery::Recipient;
@@ -63,7 +63,7 @@ pub(super) struct Fetcher {
     is_polled: bool,
     suggested_broker: i64,
     /// Room for the message at which the last answer was cut off. Without it, all queues would pull for the same free bytes.
-    reservation: Option<Charge>,
+    reservation: Option<MemoryCharge>,
 }
 
 /// Why the rest of an answer was not unpacked.
@@ -104,7 +104,7 @@ impl Fetcher {
                 early_pulls += 1;
                 AFTER_EARLY_PULL
             } else {
-                self.slot.indicator.fails(&error);
+                self.slot.indicator.report_failure(&error);
                 pause_after(&error)
             };
             self.recover_from(&error).await;
@@ -116,7 +116,7 @@ impl Fetcher {
         let switches = [&self.queue.membership.suspended, &self.slot.paused];
         while let Some(switch) = switches.iter().find(|switch| *switch.borrow()) {
             self.reservation = None;
-            self.slot.indicator.works();
+            self.slot.indicator.report_healthy();
             _ = switch.subscribe().wait_for(|is_on| !is_on).await;
         }
     }
@@ -125,7 +125,7 @@ impl Fetcher {
     /// free, so that they go on when it is stuck.
     fn may_grow_from(&self, bytes: usize) -> bool {
         let is_alone = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
-        self.queue.membership.budget.free() > if is_alone { 0 } else { bytes }
+        self.queue.membership.budget.available() > if is_alone { 0 } else { bytes }
     }
 
     /// Waits until the queue is below its own limits. An empty one always is.
@@ -170,12 +170,12 @@ impl Fetcher {
         self.suggested_broker = header.suggest_which_broker_id;
         let asked_for = queue.read(ProcessQueue::next);
         let (count, obstacle) = self.unpack(&header, records, subscription.as_deref(), reservation);
-        stats.pulled(&queue.queue.topic, count, begun.elapsed());
+        stats.record_pull(&queue.queue.topic, count, begun.elapsed());
         match obstacle {
             Some(Obstacle::Record(error)) => return Err(self.unreadable(error)),
             Some(Obstacle::Body(record, error)) => Box::pin(self.bury(record, error)).await?,
             Some(Obstacle::NoRoom { record_bytes }) => {
-                self.slot.indicator.works();
+                self.slot.indicator.report_healthy();
                 sleep(settings.pull_pause).await;
                 self.wait_for_room().await;
                 self.reservation = Some(budget.reserve(record_bytes).await);
@@ -183,7 +183,7 @@ impl Fetcher {
             }
             None => {}
         }
-        self.slot.indicator.works();
+        self.slot.indicator.report_healthy();
         if count > 0 && !settings.pull_pause.is_zero() {
             sleep(settings.pull_pause).await;
         } else if queue.read(ProcessQueue::next) == asked_for {
@@ -218,7 +218,7 @@ impl Fetcher {
         header: &PullMessageResponse,
         records: Bytes,
         subscription: Option<&Subscription>,
-        reservation: Option<Charge>,
+        reservation: Option<MemoryCharge>,
     ) -> (usize, Option<Obstacle>) {
         let Membership {
             core,
@@ -252,7 +252,7 @@ impl Fetcher {
                     Err(error) => return Err(Obstacle::Body(record, error)),
                 };
                 if is_compressed {
-                    unpacked.set(unpacked.bytes() + body.len());
+                    unpacked.resize(unpacked.bytes() + body.len());
                 }
                 let message = Delivery::with_body(
                     &core.settings,
@@ -352,7 +352,7 @@ fn pause_after(error: &Error) -> Duration {
 mod tests {
     use super::*;
     use crate::Client;
-    use crate::consumer::liveness::SLACK;
+    use crate::consumer::liveness::LONG_POLL_MARGIN;
     use crate::consumer::settings::Settings;
 
     /// Adds up all the waits that can delay a queue with a client's default settings.
@@ -365,7 +365,7 @@ mod tests {
         // The broker has disappeared without closing its connection. The connection ends, both name servers are asked
         // without success, and then a pull to another address starts, after the longest pause of a failed connection.
         let lookup = 2 * shared.request_timeout.min(connect.connect_timeout);
-        let noticed = connect.silence.max(own.pull_hold + SLACK);
+        let noticed = connect.silence.max(own.pull_hold + LONG_POLL_MARGIN);
         let silent = noticed + lookup + AFTER_ERROR + connect.backoff_max;
         assert!(silent <= most, "{silent:?}");
         // A change of a route or of the group's members that caused neither an error nor a notification.

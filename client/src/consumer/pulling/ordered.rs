@@ -43,10 +43,10 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             .call(&queue.queue, std::slice::from_ref(&delivery))
             .await;
         drop(permit);
-        let outcome = handled.outcomes.of(0);
+        let outcome = handled.outcomes.get(0);
         match outcome {
-            Outcome::Done => stats.consumed(&queue.queue.topic, 1, handled.took),
-            _ => stats.failed(&queue.queue.topic, handled.took),
+            Outcome::Done => stats.record_consumed(&queue.queue.topic, 1, handled.elapsed),
+            _ => stats.record_failure(&queue.queue.topic, handled.elapsed),
         }
         if outcome == Outcome::Done || give_up(&queue.membership, &delivery, outcome).await {
             stalled = None;
@@ -63,7 +63,7 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             let queue = (*queue.queue).clone();
             let indicator =
                 stalled.get_or_insert_with(|| health.indicator(ConsumerPart::Queue(queue.clone())));
-            indicator.fails(&Error::Stalled {
+            indicator.report_failure(&Error::Stalled {
                 queue,
                 offset,
                 reason,

@@ -120,7 +120,7 @@ impl Owner {
         let start = loop {
             match self.starts.find(&slot.queue).await {
                 Ok(start) => break start,
-                Err(error) => slot.indicator.fails(&error),
+                Err(error) => slot.indicator.report_failure(&error),
             }
             progress.taking = None;
             tokio::join!(core.doubt_route(&slot.queue.topic), sleep(TRY_AGAIN));
@@ -159,7 +159,7 @@ impl Owner {
             };
             let is_locked = matches!(error, Error::QueueLocked { .. });
             if !is_locked || begun.elapsed() >= HANDOVER {
-                slot.indicator.fails(&error);
+                slot.indicator.report_failure(&error);
             }
             progress.taking = None;
             if !settings.is_ordered && begun.elapsed() >= max_wait {

@@ -15,7 +15,7 @@ use super::lease::Lease;
 use super::start::Start;
 use crate::Delivery;
 use crate::clock::now_ms;
-use crate::consumer::budget::Charge;
+use crate::consumer::budget::MemoryCharge;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerEvent;
 use crate::error::{Error, Result};
@@ -35,7 +35,7 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     messages: ProcessQueue<Delivery>,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 /// What the offset store was last told.
@@ -155,7 +155,7 @@ impl AssignedQueue {
             .into_iter()
             .map(|message| (message.queue_offset(), message.body().len(), message));
         state.messages.put(sized, next);
-        state.charge.set(state.messages.bytes());
+        state.charge.resize(state.messages.bytes());
     }
 
     /// Hands out up to `max` messages.
@@ -191,7 +191,7 @@ impl AssignedQueue {
                 offsets
                     .into_iter()
                     .for_each(|offset| state.messages.finish(offset));
-                state.charge.set(state.messages.bytes());
+                state.charge.resize(state.messages.bytes());
                 let is_all_finished = state.messages.len() == state.messages.waiting();
                 if !state.messages.is_full(&self.membership.settings.limits)
                     || is_all_finished && self.draining.is_cancelled()
@@ -202,9 +202,11 @@ impl AssignedQueue {
             Phase::Closed { has_reported_loss } if !*has_reported_loss => {
                 if let Some(last) = offsets.into_iter().max() {
                     *has_reported_loss = true;
-                    self.membership
-                        .health
-                        .commit_lost(&self.queue, last + 1, self.not_owner());
+                    self.membership.health.report_lost_commit(
+                        &self.queue,
+                        last + 1,
+                        self.not_owner(),
+                    );
                 }
             }
             Phase::Closed { .. } | Phase::MovesTo(_) => {}
@@ -271,7 +273,7 @@ impl AssignedQueue {
             };
         }
         state.messages = ProcessQueue::new(state.messages.committable());
-        state.charge.set(0);
+        state.charge.resize(0);
         state.phase
     }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::filter_servers::FilterServers;
 use super::lease::Lease;
 use super::queue::AssignedQueue;
-use crate::consumer::health::Indicator;
+use crate::consumer::health::HealthIndicator;
 use crate::consumer::liveness::LongPoll;
 use crate::consumer::membership::Membership;
 use crate::core::header_of;
@@ -41,7 +41,7 @@ pub(super) struct Pull<'a> {
     /// The member of the broker set that the last answer suggested.
     pub(super) broker_id: i64,
     pub(super) is_polled: bool,
-    pub(super) indicator: &'a Indicator,
+    pub(super) indicator: &'a HealthIndicator,
     pub(super) filter_servers: &'a FilterServers,
 }
 
@@ -88,7 +88,7 @@ impl Pull<'_> {
             let abandoned = self
                 .membership()
                 .liveness
-                .abandoned(at_broker, || self.route_has(has_other));
+                .wait_for_failover(at_broker, || self.route_has(has_other));
             tokio::select! {
                 biased;
                 pulled = Box::pin(self.through_filter_server(&route, broker.addr, request)) => pulled?,
@@ -112,8 +112,10 @@ impl Pull<'_> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
         let (addr, is_slave) = address_to_read(addrs, self.broker_id)?;
-        if liveness.is_silent(addr)
-            && let Some((id, addr)) = addrs.iter().find(|(_, addr)| !liveness.is_silent(addr))
+        if liveness.is_unresponsive(addr)
+            && let Some((id, addr)) = addrs
+                .iter()
+                .find(|(_, addr)| !liveness.is_unresponsive(addr))
         {
             return Some(Broker {
                 addr,
@@ -208,7 +210,7 @@ impl Pull<'_> {
     fn live_filter_servers(&self, route: &Route, broker: &str) -> Vec<String> {
         let servers = route.filter_servers(broker).iter();
         servers
-            .filter(|addr| !self.membership().liveness.is_silent(addr))
+            .filter(|addr| !self.membership().liveness.is_unresponsive(addr))
             .cloned()
             .collect()
     }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::queue::AssignedQueue;
-use crate::consumer::health::Indicator;
+use crate::consumer::health::HealthIndicator;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerPart;
 
@@ -18,7 +18,7 @@ pub(super) struct Slot {
     pub(super) paused: watch::Sender<bool>,
     /// Cancelled by a rebalance or by the stop.
     pub(super) revoked: CancellationToken,
-    pub(super) indicator: Indicator,
+    pub(super) indicator: HealthIndicator,
 }
 
 impl Slot {

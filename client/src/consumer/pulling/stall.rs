@@ -45,7 +45,7 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
                         .health
                         .indicator(ConsumerPart::Queue(name.clone()))
                 });
-                indicator.fails(&Error::Stalled {
+                indicator.report_failure(&Error::Stalled {
                     queue: name,
                     offset,
                     reason: reason.to_owned(),
@@ -60,7 +60,7 @@ fn is_blocked(queue: &AssignedQueue) -> bool {
     let membership = &queue.membership;
     queue.read(|messages| {
         let is_full = messages.is_full(&membership.settings.limits)
-            || messages.bytes() >= membership.budget.free();
+            || messages.bytes() >= membership.budget.available();
         messages.waiting() == 0 && is_full
     })
 }

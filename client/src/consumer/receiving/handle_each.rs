@@ -79,7 +79,7 @@ async fn handle(
     let outcomes = messages.iter().enumerate();
     let mut settling =
         join_all(outcomes.map(|(index, message)| {
-            settle(&settler.membership, message, handled.outcomes.of(index))
+            settle(&settler.membership, message, handled.outcomes.get(index))
         }));
     if tokio::time::timeout(SLOW_BROKER, &mut settling)
         .await
@@ -105,7 +105,7 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
             // While the broker renews the message, nobody else gets it.
             Err(error) if is_transient(&error) && !membership.stopping.is_cancelled() => {}
             Err(error) => {
-                return membership.health.commit_lost(
+                return membership.health.report_lost_commit(
                     message.queue(),
                     message.queue_offset(),
                     error,

@@ -19,7 +19,7 @@ use super::source::{Demand, Source, SourceName, warn_unless_returned};
 use super::taken::Taken;
 use crate::consumer::handler::CANCEL_TIMEOUT;
 use crate::consumer::membership::{Membership, SubscribedTopic};
-use crate::consumer::settings::{MIN_PERIOD, Receiving, StartFrom};
+use crate::consumer::settings::{MIN_PERIOD, ReceiveSettings, StartFrom};
 use crate::consumer::status::ConsumerState;
 use crate::error::{Error, Result};
 use crate::time_limits::FOREVER;
@@ -38,7 +38,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
     pub(super) settler: Arc<Settler>,
-    receiving: Receiving,
+    receiving: ReceiveSettings,
     state: Mutex<State>,
     changed: Notify,
     requests: TaskTracker,
@@ -75,7 +75,10 @@ struct Arrival {
 }
 
 impl Inbox {
-    pub(in crate::consumer) fn new(membership: Arc<Membership>, receiving: Receiving) -> Arc<Self> {
+    pub(in crate::consumer) fn new(
+        membership: Arc<Membership>,
+        receiving: ReceiveSettings,
+    ) -> Arc<Self> {
         Arc::new(Self {
             settler: Arc::new(Settler {
                 membership,
@@ -103,7 +106,7 @@ impl Inbox {
     /// Waits until the brokers know where the group begins in the subscribed topics. At a broker that has not even named the ends
     /// of its queues by then, a new group reads from the beginning.
     pub(in crate::consumer) async fn begun(&self) {
-        let all_tried = self.membership().health.all_tried();
+        let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
             return;
         }
@@ -127,14 +130,14 @@ impl Inbox {
                 let no_queue = || Error::no_queue(topic.name(), "consume from");
                 match core.routes.get(topic.name()) {
                     Some(route) if route.readable.is_empty() => {
-                        topic.report(&Err(no_queue()));
+                        topic.report_health(&Err(no_queue()));
                         core.doubt_route(topic.name()).await;
                     }
                     Some(_) => {}
                     // A new route starts the next round at once.
                     None => {
                         if let Err(error) = core.route(topic.name()).await {
-                            topic.report(&Err(error));
+                            topic.report_health(&Err(error));
                         }
                     }
                 }
@@ -163,7 +166,7 @@ impl Inbox {
             else {
                 continue;
             };
-            topic.note_route(&route, &self.membership().health);
+            topic.record_route(&route, &self.membership().health);
             for queues in route
                 .readable
                 .chunk_by(|a, b| a.broker_name == b.broker_name)
@@ -178,12 +181,12 @@ impl Inbox {
                     asked_for_messages: None,
                     error: None,
                 });
-                if !entry.source.indicator.is_working() {
+                if !entry.source.indicator.is_healthy() {
                     self.ask_if_idle(&mut entry, Demand::BeginOnly);
                 }
                 state.sources.insert(name, entry);
             }
-            topic.indicator.works();
+            topic.indicator.report_healthy();
         }
     }
 
@@ -246,7 +249,8 @@ impl Inbox {
     fn hand_out(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
         // The application may have blocked the thread that was to give these back.
         let is_stale = |arrival: &Arrival| {
-            !self.receiving.renews && now > arrival.at + self.receiving.invisible.max(MAX_STAY)
+            !self.receiving.auto_renew
+                && now > arrival.at + self.receiving.invisible_time.max(MAX_STAY)
         };
         let first = state.messages.partition_point(is_stale);
         let end = state.messages.len().min(first.saturating_add(max));
@@ -340,7 +344,7 @@ impl Inbox {
     async fn pause_after(&self, source: &Arc<Source>, error: Error) {
         let Membership { core, stopping, .. } = self.membership();
         let topic = &source.name.topic;
-        source.indicator.fails(&error);
+        source.indicator.report_failure(&error);
         // The retry topic only has what was left from pulling, and dead letters that were sent again.
         let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
@@ -371,7 +375,7 @@ impl Inbox {
 
     /// Gives back the messages that had arrived by this time, unless a call takes them soon.
     async fn give_back_later(&self, arrived: Instant) {
-        let stay = (self.receiving.invisible / STAY_FRACTION).clamp(MIN_PERIOD, MAX_STAY);
+        let stay = (self.receiving.invisible_time / STAY_FRACTION).clamp(MIN_PERIOD, MAX_STAY);
         self.membership()
             .stopping
             .run_until_cancelled(sleep(stay))

@@ -90,7 +90,7 @@ impl Settler {
             item.set_offsets(&Vec::from_iter(run.iter().map(|receipt| receipt.offset)));
             self.membership
                 .stats
-                .consumed(&queue.topic, run.len(), Duration::ZERO);
+                .record_consumed(&queue.topic, run.len(), Duration::ZERO);
             by_broker.entry(&queue.broker_name).or_default().push(item);
         }
         let mut requests = Vec::new();
@@ -171,7 +171,7 @@ impl Settler {
             change,
             Change::Retry | Change::RetryAfter(_) | Change::Reject
         ) {
-            stats.failed(&queue.topic, Duration::ZERO);
+            stats.record_failure(&queue.topic, Duration::ZERO);
         }
         self.send(&queue.topic, &queue.broker_name, request).await
     }

@@ -19,10 +19,10 @@ use super::receipt::{Change, Receipt, Settler};
 use super::taken::Taken;
 use crate::Delivery;
 use crate::clock::now_ms;
-use crate::consumer::health::Indicator;
+use crate::consumer::health::HealthIndicator;
 use crate::consumer::liveness::LongPoll;
 use crate::consumer::membership::Membership;
-use crate::consumer::settings::{Receiving, StartFrom};
+use crate::consumer::settings::{ReceiveSettings, StartFrom};
 use crate::consumer::status::ConsumerPart;
 use crate::core::header_of;
 use crate::delivery::Recipient;
@@ -48,9 +48,9 @@ pub(super) enum Demand {
 
 pub(super) struct Source {
     pub(super) name: SourceName,
-    pub(super) indicator: Indicator,
+    pub(super) indicator: HealthIndicator,
     settler: Arc<Settler>,
-    receiving: Receiving,
+    receiving: ReceiveSettings,
     /// Holds only for the first request. At any later time, the end would be behind messages that were sent after the start.
     begins_at_end: AtomicBool,
     /// The id of a request that got no answer. The next request repeats the id, and so gets its messages.
@@ -75,7 +75,7 @@ pub(super) enum Leftover {
 impl Source {
     pub(super) fn new(
         settler: Arc<Settler>,
-        receiving: Receiving,
+        receiving: ReceiveSettings,
         name: SourceName,
         from: StartFrom,
     ) -> Arc<Self> {
@@ -152,7 +152,7 @@ impl Source {
             topic,
             queue_id: -1,
             max_msg_nums: max.clamp(1, MOST_RECEIVED as usize) as i32,
-            invisible_time: self.receiving.invisible.as_millis() as i64,
+            invisible_time: self.receiving.invisible_time.as_millis() as i64,
             poll_time: hold.as_micros().div_ceil(1000) as i64,
             born_time: now_ms(),
             init_mode: ends.is_some().into(),
@@ -160,7 +160,7 @@ impl Source {
             exp: Some(subscription.expression()),
             order: self.receiving.in_order,
             attempt_id: Some(&id),
-            auto_renew: self.receiving.renews,
+            auto_renew: self.receiving.auto_renew,
             max_reconsume_times: membership.settings.max_retries,
         };
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
@@ -198,11 +198,11 @@ impl Source {
             _ => return Err(Error::refused(&addr, &answer)),
         };
         *self.unanswered.lock() = None;
-        self.indicator.works();
+        self.indicator.report_healthy();
         if !unpacked.messages.is_empty() {
             membership
                 .stats
-                .pulled(topic, unpacked.messages.len(), begun.elapsed());
+                .record_pull(topic, unpacked.messages.len(), begun.elapsed());
         }
         Ok(unpacked)
     }
@@ -239,7 +239,7 @@ impl Source {
                 && !unpacked.messages.is_empty();
             if !subscription.takes(record.tags()) {
                 unpacked.leftovers.push(Leftover::OtherTag(receipt));
-            } else if needs_room && budget.free() == 0 {
+            } else if needs_room && budget.available() == 0 {
                 unpacked.leftovers.push(Leftover::OverBudget(receipt));
             } else {
                 match Delivery::new(&core.settings, record, Some(queue), 0, 0) {

@@ -64,7 +64,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
             let indicator = former
                 .remove(&queue)
                 .unwrap_or_else(|| membership.health.indicator(part));
-            indicator.fails(&error);
+            indicator.report_failure(&error);
             indicators.insert(queue, indicator);
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::receipt::{Change, Receipt, Settler};
 use crate::Delivery;
-use crate::consumer::budget::Charge;
+use crate::consumer::budget::MemoryCharge;
 use crate::error::Result;
 
 /// A message from a [`Receiver`](crate::Receiver). The group does not get it again until its invisible time ends, or at all once it is
@@ -20,7 +20,7 @@ pub struct Taken {
     settler: Arc<Settler>,
     delivery: Delivery,
     receipt: Receipt,
-    _charge: Charge,
+    _charge: MemoryCharge,
 }
 
 impl Taken {
