@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
 
-use super::pulling::{Assignment, Poller, Polls, TIMEOUT};
+use super::pulling::{Assignment, OFFSET_TIMEOUT, PollState, Poller};
 use super::running::{ConsumerHandle, ConsumerSpec, Mode};
 use super::settings::StartFrom;
 use super::shared_methods::{shared_settings, status_and_stop};
@@ -73,7 +73,7 @@ impl PullConsumerBuilder {
             unreachable!("its builder has no setting for receiving")
         };
         Ok(PullConsumer {
-            poller: Poller::new(Polls::new(assignment.clone())),
+            poller: Poller::new(PollState::new(assignment.clone())),
             handle,
             auto_commit: self.auto_commit,
             max_polled: self.max_polled,
@@ -199,7 +199,7 @@ impl PullConsumer {
 
     /// Replaces the queues set with [`PullConsumerBuilder::assign`].
     pub fn assign(&self, queues: impl IntoIterator<Item = MessageQueue>) -> Result<()> {
-        if !self.queue_assignment().is_fixed {
+        if !self.queue_assignment().is_manual {
             return Err(Error::invalid(
                 "assign",
                 "this consumer gets its queues by subscription",
@@ -208,7 +208,7 @@ impl PullConsumer {
         let queues = queues
             .into_iter()
             .map(|queue| with_namespace(self.core(), &queue));
-        self.queue_assignment().set(queues.collect());
+        self.queue_assignment().replace_all(queues.collect());
         Ok(())
     }
 
@@ -233,11 +233,11 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let min = self
             .core()
-            .min_offset(Source::Master, &assigned, TIMEOUT)
+            .min_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         let max = self
             .core()
-            .max_offset(Source::Master, &assigned, TIMEOUT)
+            .max_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         if !(min..=max).contains(&offset) {
             return Err(Error::invalid(
@@ -253,7 +253,7 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .min_offset(Source::Master, &assigned, TIMEOUT)
+            .min_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         self.queue_assignment().seek(&assigned, offset).await
     }
@@ -263,7 +263,7 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .max_offset(Source::Master, &assigned, TIMEOUT)
+            .max_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         self.queue_assignment().seek(&assigned, offset).await
     }
@@ -302,19 +302,19 @@ impl PullConsumer {
         let queue = with_namespace(self.core(), queue);
         let since = self
             .core()
-            .first_offset_since(&queue, timestamp, TIMEOUT)
+            .first_offset_since(&queue, timestamp, OFFSET_TIMEOUT)
             .await?;
         if since
             < self
                 .core()
-                .max_offset(Source::Master, &queue, TIMEOUT)
+                .max_offset(Source::Master, &queue, OFFSET_TIMEOUT)
                 .await?
         {
             return Ok(since);
         }
         // The nearest message is the last one.
         self.core()
-            .offset_at(Source::Master, &queue, timestamp, None, TIMEOUT)
+            .offset_at(Source::Master, &queue, timestamp, None, OFFSET_TIMEOUT)
             .await
     }
 

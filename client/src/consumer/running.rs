@@ -107,10 +107,10 @@ impl ConsumerSpec {
                 join_all(
                     subscribed
                         .iter()
-                        .map(|topic| assignment.store_start(topic.name())),
+                        .map(|topic| assignment.commit_start_offsets(topic.name())),
                 )
                 .await;
-                assignment.set(manual_queues);
+                assignment.replace_all(manual_queues);
                 membership.spawn(keep_balanced(assignment.clone()));
                 assignment.start().await;
             }
@@ -125,7 +125,7 @@ impl ConsumerSpec {
         }
         membership.spawn(watch_absent_sets(membership.clone()));
         let is_manually_assigned =
-            matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_fixed);
+            matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_manual);
         if !is_manually_assigned && !membership.settings.broadcast {
             membership.spawn(watch_subscriptions(membership.clone()));
         }
@@ -222,7 +222,7 @@ impl Consumer {
     async fn prepare_topic(&self, topic: &str) -> Result<()> {
         let route = self.membership.core.route(topic).await;
         if let Mode::Pulling(assignment) = &self.mode {
-            assignment.note_start(topic).await;
+            assignment.record_start_offsets(topic).await;
         }
         match route {
             Ok(_) => {}
@@ -270,7 +270,7 @@ impl Consumer {
         membership.core.heartbeat().await;
         membership.changed.notify_one();
         match &self.mode {
-            Mode::Pulling(assignment) => assignment.store_start(&topic).await,
+            Mode::Pulling(assignment) => assignment.commit_start_offsets(&topic).await,
             Mode::Receiving(inbox) => inbox.begun().await,
         }
         Ok(())
@@ -353,13 +353,13 @@ impl Consumer {
             ..
         } = &*self.membership;
         match &self.mode {
-            Mode::Pulling(assignment) => assignment.drained().await,
+            Mode::Pulling(assignment) => assignment.wait_until_drained().await,
             Mode::Receiving(inbox) => inbox.drained().await,
         }
         core.consumers.remove(group);
         core.unregister_consumer(group).await;
         match &self.mode {
-            Mode::Pulling(assignment) => assignment.handed_over().await,
+            Mode::Pulling(assignment) => assignment.wait_until_handed_over().await,
             Mode::Receiving(inbox) => inbox.handed_over().await,
         }
         if let Some(tracer) = &self.tracer {

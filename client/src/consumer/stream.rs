@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
 
-use super::pulling::{AssignedQueue, Polls};
+use super::pulling::{AssignedQueue, PollState};
 use super::running::ConsumerHandle;
 use crate::Delivery;
 
@@ -52,12 +52,12 @@ impl std::fmt::Debug for Received {
 #[must_use = "streams do nothing unless they are read"]
 pub struct MessageStream {
     handle: Arc<ConsumerHandle>,
-    polls: Arc<Polls>,
+    polls: Arc<PollState>,
     next: Option<BoxFuture<'static, Option<Received>>>,
 }
 
 impl MessageStream {
-    pub(super) fn new(handle: Arc<ConsumerHandle>, polls: Arc<Polls>) -> Self {
+    pub(super) fn new(handle: Arc<ConsumerHandle>, polls: Arc<PollState>) -> Self {
         Self {
             handle,
             polls,
@@ -87,7 +87,7 @@ impl Stream for MessageStream {
     }
 }
 
-async fn next_message(polls: Arc<Polls>) -> Option<Received> {
+async fn next_message(polls: Arc<PollState>) -> Option<Received> {
     let mut batch = polls.next(1).await.ok()?;
     Some(Received {
         delivery: batch.messages.pop()?,

@@ -1,4 +1,5 @@
-//! The queues of this consumer. Each has a task of its own, so a broker that hangs delays only its own queues.
+//! The set of queues assigned to a consumer in pull mode. Each queue has a `QueueSlot` and its own task, which locks,
+//! consumes and finally hands over the queue, so a hung broker delays only its own queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::commit::commit;
-use super::locks::Locks;
-use super::offset_store::{CommitKind, OffsetStore, TIMEOUT};
-use super::owner::{Owner, Stages};
+use super::locks::QueueLocks;
+use super::offset_store::{CommitKind, OFFSET_TIMEOUT, OffsetStore};
+use super::owner::{QueueRunner, StageTrackers};
 use super::queue::AssignedQueue;
-use super::slot::Slot;
-use super::start::Starts;
+use super::slot::QueueSlot;
+use super::start::StartOffsets;
 use crate::Delivery;
 use crate::consumer::handler::Handler;
 use crate::consumer::membership::Membership;
@@ -31,36 +32,37 @@ use crate::panics::contain;
 use crate::queue_offsets::Source;
 
 /// How long the queues of a slow broker may delay a step that concerns all queues.
-const SLOW_BROKER: Duration = Duration::from_secs(1);
+const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) struct Assignment {
-    owner: Owner,
+    runner: QueueRunner,
     /// The application chooses the queues, instead of sharing them with the group.
-    pub(in crate::consumer) is_fixed: bool,
-    table: Mutex<Table>,
+    pub(in crate::consumer) is_manual: bool,
+    table: Mutex<AssignmentTable>,
 }
 
 #[derive(Default)]
-struct Table {
-    /// By topic.
-    wanted: BTreeMap<String, BTreeSet<MessageQueue>>,
-    /// Also has the revoked slots whose tasks still run. Their queues are taken again only after that.
-    slots: BTreeMap<MessageQueue, Arc<Slot>>,
-    /// See [`Assignment::disown_others`].
-    disowned: BTreeSet<String>,
-    /// The queues take turns in polls.
+struct AssignmentTable {
+    /// The queues that this consumer should own, by topic.
+    assigned: BTreeMap<String, BTreeSet<MessageQueue>>,
+    /// One slot for each running queue task, including revoked queues that are still draining. Such a queue is
+    /// reacquired only after its task has ended.
+    slots: BTreeMap<MessageQueue, Arc<QueueSlot>>,
+    /// The topics for which `release_stale_locks` has run.
+    stale_locks_released: BTreeSet<String>,
+    /// The cursor with which polls visit the queues round-robin.
     last_polled: Option<Arc<MessageQueue>>,
 }
 
-impl Table {
-    fn wants(&self, queue: &MessageQueue) -> bool {
-        self.wanted
+impl AssignmentTable {
+    fn is_assigned(&self, queue: &MessageQueue) -> bool {
+        self.assigned
             .get(&queue.topic)
             .is_some_and(|queues| queues.contains(queue))
     }
 }
 
-/// Messages of one queue that the application has got.
+/// Messages of one queue that were handed to the application.
 pub(in crate::consumer) struct Batch {
     pub(in crate::consumer) queue: Arc<AssignedQueue>,
     pub(in crate::consumer) messages: Vec<Delivery>,
@@ -70,100 +72,102 @@ impl Assignment {
     pub(in crate::consumer) async fn open(
         membership: Arc<Membership>,
         handler: Option<Arc<Handler>>,
-        is_fixed: bool,
+        is_manual: bool,
     ) -> Result<Arc<Self>> {
         let store = OffsetStore::open(&membership).await?;
-        let shares_queues = !is_fixed && !membership.settings.broadcast;
-        let owner = Owner {
-            starts: Starts::new(membership.clone(), store.clone()),
-            locks: shares_queues.then(|| Locks::new(membership.clone())),
-            fetching: Arc::default(),
+        let shares_queues = !is_manual && !membership.settings.broadcast;
+        let runner = QueueRunner {
+            start_offsets: StartOffsets::new(membership.clone(), store.clone()),
+            locks: shares_queues.then(|| QueueLocks::new(membership.clone())),
+            fetch_state: Arc::default(),
             started: CancellationToken::new(),
             changed: Notify::new(),
-            stages: Stages::new(),
+            stages: StageTrackers::new(),
             membership,
             handler,
             store,
         };
         Ok(Arc::new(Self {
-            owner,
-            is_fixed,
+            runner,
+            is_manual,
             table: Mutex::default(),
         }))
     }
 
     pub(super) fn membership(&self) -> &Membership {
-        &self.owner.membership
+        &self.runner.membership
     }
 
-    /// All that is sent to the topic after this call is delivered.
-    pub(in crate::consumer) async fn note_start(&self, topic: &str) {
-        self.owner.starts.survey(topic).await;
+    /// Records the topic's start offsets, so that every message sent after this call is delivered.
+    pub(in crate::consumer) async fn record_start_offsets(&self, topic: &str) {
+        self.runner.start_offsets.snapshot(topic).await;
     }
 
-    /// To be called after the heartbeat. A broker that does not know the group yet would take each queue after the first for one that
-    /// was added, and propose its beginning.
-    pub(in crate::consumer) async fn store_start(&self, topic: &str) {
-        if !self.is_fixed {
-            self.owner.starts.store_ends(topic).await;
+    /// Commits the recorded start offsets. Call this after the heartbeat: a broker that does not know the group yet
+    /// would treat each queue after the first as newly added, and propose to read it from the beginning.
+    pub(in crate::consumer) async fn commit_start_offsets(&self, topic: &str) {
+        if !self.is_manual {
+            self.runner.start_offsets.commit_end_offsets(topic).await;
         }
     }
 
-    /// While the token lives, more queues are expected.
+    /// Returns a token that makes `start` wait, because more queues are about to be assigned.
     pub(super) fn expect_queues(&self) -> TaskTrackerToken {
-        self.owner.stages.taking.token()
+        self.runner.stages.acquiring.token()
     }
 
-    /// Waits for the first queues, so that their start is stored even if the consumer stops at once. Then pulling begins.
+    /// Waits briefly until the first queues are acquired, so that their start offsets are stored even if the consumer
+    /// stops at once. Then lets pulling begin.
     pub(in crate::consumer) async fn start(self: &Arc<Self>) {
-        _ = timeout(SLOW_BROKER, self.owner.stages.taking.wait()).await;
+        _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
         self.membership().spawn(self.clone().announce_changes());
-        self.owner.started.cancel();
+        self.runner.started.cancel();
     }
 
     /// Replaces the queues of one topic.
     pub(super) fn set_topic(self: &Arc<Self>, topic: &str, queues: BTreeSet<MessageQueue>) {
         let mut table = self.table.lock();
-        let before = table.wanted.remove(topic).unwrap_or_default();
+        let before = table.assigned.remove(topic).unwrap_or_default();
         for queue in before.difference(&queues) {
             if let Some(slot) = table.slots.get(queue) {
                 slot.revoked.cancel();
-                self.owner.changed.notify_one();
+                self.runner.changed.notify_one();
             }
         }
         for queue in queues.difference(&before) {
             if !table.slots.contains_key(queue) {
-                self.add_slot(&mut table, Slot::new(self.membership(), queue.clone()));
+                self.add_slot(&mut table, QueueSlot::new(self.membership(), queue.clone()));
             }
         }
         if !queues.is_empty() {
-            table.wanted.insert(topic.to_owned(), queues);
+            table.assigned.insert(topic.to_owned(), queues);
         }
     }
 
-    /// Unlocks those queues of a topic that this member does not want, once for each topic.
-    pub(super) fn disown_others(&self, topic: &str) {
+    /// Unlocks the topic's queues that are not assigned to this member, in case an earlier process with the same client
+    /// id left them locked. Runs once for each topic.
+    pub(super) fn release_stale_locks(&self, topic: &str) {
         let core = &self.membership().core;
         // Only a client with an instance name has the id of an earlier run.
         let (Some(locks), Some(_), Some(route)) = (
-            &self.owner.locks,
+            &self.runner.locks,
             &core.settings.instance,
             core.routes.get(topic),
         ) else {
             return;
         };
         let mut table = self.table.lock();
-        if table.disowned.insert(topic.to_owned()) {
+        if table.stale_locks_released.insert(topic.to_owned()) {
             route
                 .readable
                 .iter()
-                .filter(|queue| !table.wants(queue))
-                .for_each(|queue| locks.disown(queue));
+                .filter(|queue| !table.is_assigned(queue))
+                .for_each(|queue| locks.release_stale(queue));
         }
     }
 
     /// Replaces all queues.
-    pub(in crate::consumer) fn set(self: &Arc<Self>, queues: Vec<MessageQueue>) {
+    pub(in crate::consumer) fn replace_all(self: &Arc<Self>, queues: Vec<MessageQueue>) {
         let mut by_topic = BTreeMap::from_iter(
             self.topics()
                 .into_iter()
@@ -180,28 +184,28 @@ impl Assignment {
         }
     }
 
-    fn add_slot(self: &Arc<Self>, table: &mut Table, slot: Arc<Slot>) {
+    fn add_slot(self: &Arc<Self>, table: &mut AssignmentTable, slot: Arc<QueueSlot>) {
         // Counted before the check, so that a stop either prevents the task or waits for it.
-        let progress = self.owner.stages.begin();
+        let progress = self.runner.stages.begin();
         if slot.revoked.is_cancelled() {
             return;
         }
         table.slots.insert((*slot.queue).clone(), slot.clone());
-        self.owner
-            .fetching
+        self.runner
+            .fetch_state
             .queue_count
             .fetch_add(1, Ordering::Relaxed);
         let this = self.clone();
         self.membership().core.runtime.spawn(async move {
-            this.owner.own(&slot, progress).await;
-            this.owner
-                .fetching
+            this.runner.run_queue(&slot, progress).await;
+            this.runner
+                .fetch_state
                 .queue_count
                 .fetch_sub(1, Ordering::Relaxed);
             let mut table = this.table.lock();
             table.slots.remove(&*slot.queue);
-            if table.wants(&slot.queue) {
-                let next = Slot::new(this.membership(), (*slot.queue).clone());
+            if table.is_assigned(&slot.queue) {
+                let next = QueueSlot::new(this.membership(), (*slot.queue).clone());
                 next.paused.send_replace(*slot.paused.borrow());
                 this.add_slot(&mut table, next);
                 // If the lock was lost, the group's members have probably changed.
@@ -211,7 +215,7 @@ impl Assignment {
     }
 
     pub(in crate::consumer) fn topics(&self) -> Vec<String> {
-        self.table.lock().wanted.keys().cloned().collect()
+        self.table.lock().assigned.keys().cloned().collect()
     }
 
     /// The queues that are being pulled.
@@ -225,7 +229,7 @@ impl Assignment {
             .collect()
     }
 
-    /// Also those that are draining.
+    /// All acquired queues, including revoked ones that are still draining.
     fn owned(&self) -> Vec<Arc<AssignedQueue>> {
         self.table
             .lock()
@@ -244,7 +248,7 @@ impl Assignment {
 
     /// Notified when [`Self::take`] may find messages.
     pub(super) fn arrived(&self) -> &Notify {
-        &self.owner.fetching.arrived
+        &self.runner.fetch_state.arrived
     }
 
     /// Takes messages from the next queue that has some.
@@ -254,11 +258,11 @@ impl Assignment {
             .last_polled
             .as_deref()
             .map_or(Bound::Unbounded, Bound::Excluded);
-        let in_turn = table
+        let round_robin = table
             .slots
             .range((after, Bound::Unbounded))
             .chain(&table.slots);
-        let batch = in_turn.take(table.slots.len()).find_map(|(_, slot)| {
+        let batch = round_robin.take(table.slots.len()).find_map(|(_, slot)| {
             let queue = slot.owned()?;
             let messages = queue.take(max);
             (!messages.is_empty()).then_some(Batch { queue, messages })
@@ -267,12 +271,12 @@ impl Assignment {
         Some(batch)
     }
 
-    fn slot(&self, queue: &MessageQueue) -> Result<Arc<Slot>> {
+    fn slot(&self, queue: &MessageQueue) -> Result<Arc<QueueSlot>> {
         let table = self.table.lock();
         let slot = table
             .slots
             .get(queue)
-            .filter(|_| table.wants(queue))
+            .filter(|_| table.is_assigned(queue))
             .cloned();
         slot.ok_or_else(|| {
             Error::invalid(
@@ -291,13 +295,18 @@ impl Assignment {
         Ok(())
     }
 
-    /// Returns when the queue continues at this offset. It waits for a queue that is assigned, but not taken yet.
+    /// Moves the queue to `offset`, and returns when that has taken effect. Waits for a queue that is assigned but not
+    /// acquired yet.
     pub(in crate::consumer) async fn seek(&self, queue: &MessageQueue, offset: i64) -> Result<()> {
-        let max_wait = self.membership().settings.drain().saturating_add(TIMEOUT);
+        let max_wait = self
+            .membership()
+            .settings
+            .drain()
+            .saturating_add(OFFSET_TIMEOUT);
         loop {
             let mut owned = self.slot(queue)?.owned.subscribe();
             let current = owned.borrow_and_update().clone();
-            if current.is_some_and(|current| current.move_to(offset)) {
+            if current.is_some_and(|current| current.request_seek(offset)) {
                 _ = owned.changed().await;
                 return Ok(());
             }
@@ -310,12 +319,13 @@ impl Assignment {
         }
     }
 
-    /// Waits until all offsets are stored. Also fails if a handover has lost one since the last call.
+    /// Commits all offsets and waits until they are stored. Also fails if a commit was lost in a handover since the
+    /// last call.
     pub(in crate::consumer) async fn commit(&self) -> Result<()> {
         let queues = self.owned();
         let commits = queues
             .iter()
-            .map(|queue| commit(&self.owner.store, queue, CommitKind::Confirmed));
+            .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
         results.retain(|result| !matches!(result, Ok(Effects::None)));
@@ -326,17 +336,17 @@ impl Assignment {
     }
 
     pub(in crate::consumer) async fn committed(&self, queue: &MessageQueue) -> Result<Option<i64>> {
-        self.owner.store.read(queue).await
+        self.runner.store.read(queue).await
     }
 
-    /// `None` unless it is known for every queue that this consumer is meant to have.
+    /// The total lag, or `None` unless it is known for every assigned queue.
     pub(in crate::consumer) async fn lag(&self) -> Option<u64> {
         let core = &self.membership().core;
         let queues = self.active();
-        if queues.len() < self.table.lock().wanted.values().map(BTreeSet::len).sum() {
+        if queues.len() < self.table.lock().assigned.values().map(BTreeSet::len).sum() {
             return None;
         }
-        // The end that the last pull named is old exactly when the consumer is stuck.
+        // Ask the brokers: the end offset from the last pull is stale precisely when the consumer is stuck.
         let lags = queues.iter().map(|queue| async {
             let end = core
                 .max_offset(Source::Master, &queue.queue, core.settings.request_timeout)
@@ -347,29 +357,31 @@ impl Assignment {
         join_all(lags).await.into_iter().sum()
     }
 
-    /// During a stop: returns when the other members may ask for the queues.
-    pub(in crate::consumer) async fn drained(&self) {
-        self.owner.stages.draining.wait().await;
-        match &self.owner.store {
+    /// During a stop: waits until the queues are drained, so that the consumer can leave the group.
+    pub(in crate::consumer) async fn wait_until_drained(&self) {
+        self.runner.stages.draining.wait().await;
+        match &self.runner.store {
             // The locks protect the queues whose commits take longer.
-            OffsetStore::Broker { .. } => _ = timeout(SLOW_BROKER, self.handed_over()).await,
+            OffsetStore::Broker { .. } => {
+                _ = timeout(SLOW_BROKER_TIMEOUT, self.wait_until_handed_over()).await
+            }
             OffsetStore::File(file) => {
-                self.handed_over().await;
+                self.wait_until_handed_over().await;
                 file.close();
             }
         }
     }
 
-    pub(in crate::consumer) async fn handed_over(&self) {
-        self.owner.stages.handing_over.wait().await;
+    pub(in crate::consumer) async fn wait_until_handed_over(&self) {
+        self.runner.stages.handing_over.wait().await;
     }
 
     async fn announce_changes(self: Arc<Self>) {
         let mut announced: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
         loop {
-            self.owner.changed.notified().await;
+            self.runner.changed.notified().await;
             // Queues that are taken together are announced together.
-            _ = timeout(SLOW_BROKER, self.owner.stages.taking.wait()).await;
+            _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
             let mut present =
                 BTreeMap::from_iter(announced.keys().map(|topic| (topic.clone(), Vec::new())));
             for active in self.active() {

@@ -19,11 +19,11 @@ use crate::rebalance::Allocation;
 use crate::route::Route;
 
 /// When to try again if a topic has no route or no broker has answered.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
-/// If a broker has not named the members within this time, the next one is asked too.
-const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// If a broker has not returned the member list within this time, the next broker is asked in parallel.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-/// Shares the queues regularly, and after each change.
+/// Rebalances periodically, and whenever subscriptions, routes or the group's members change. Never returns.
 pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
     let mut first_round = Some(assignment.expect_queues());
     async move {
@@ -33,7 +33,7 @@ pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Fu
         loop {
             let pause = match rebalance(&assignment).await {
                 Ok(()) => settings.rebalance_every,
-                Err(_) => settings.rebalance_every.min(TRY_AGAIN),
+                Err(_) => settings.rebalance_every.min(RETRY_BACKOFF),
             };
             drop(first_round.take());
             _ = tokio::time::timeout(pause, changed.notified()).await;
@@ -41,12 +41,12 @@ pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Fu
     }
 }
 
-/// A topic for which it fails keeps its queues.
+/// Recomputes this member's queues for each topic. A topic for which that fails keeps its current queues.
 async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     let membership = assignment.membership();
     let topics = membership.topics();
-    if assignment.is_fixed {
-        // The subscriptions only filter.
+    if assignment.is_manual {
+        // With manually assigned queues, subscriptions only supply filters.
         topics
             .iter()
             .for_each(|topic| topic.indicator.report_healthy());
@@ -58,10 +58,10 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
         }
     }
     let rounds = topics.iter().map(|topic| async {
-        let share = share_of(membership, topic).await;
+        let share = allocate_queues(membership, topic).await;
         let result = share.map(|queues| {
             assignment.set_topic(topic.name(), queues);
-            assignment.disown_others(topic.name());
+            assignment.release_stale_locks(topic.name());
         });
         topic.report_health(&result);
         result
@@ -69,7 +69,7 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     join_all(rounds).await.into_iter().collect()
 }
 
-async fn share_of(
+async fn allocate_queues(
     membership: &Membership,
     subscribed: &SubscribedTopic,
 ) -> Result<BTreeSet<MessageQueue>> {
@@ -86,12 +86,12 @@ async fn share_of(
         return Ok(route.readable.iter().cloned().collect());
     }
     let ids = member_ids(membership, topic, &route).await?;
-    let own = &core.client_id;
-    if ids.iter().filter(|id| *id == own).count() > 1 {
-        tracing::warn!(group, client_id = %own, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
+    let own_id = &core.client_id;
+    if ids.iter().filter(|id| *id == own_id).count() > 1 {
+        tracing::warn!(group, client_id = %own_id, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
     }
     let share = contain("the allocation", || {
-        settings.allocation.allocate(own, &route.readable, &ids)
+        settings.allocation.allocate(own_id, &route.readable, &ids)
     })
     .map_err(|panic| Error::invalid("allocation", format!("it panicked: {panic}")))?
     .map_err(|error| Error::invalid("allocation", error.to_string()))?;
@@ -101,12 +101,13 @@ async fn share_of(
         .collect())
 }
 
-/// All members ask the brokers in the same order, so that they get the same answer.
+/// Fetches the client ids of the group's members. All members ask the brokers in the same order, so that they get the
+/// same list.
 async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Result<Vec<String>> {
-    let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), turn)| {
+    let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), position)| {
         Box::pin(async move {
-            if turn > 0 {
-                tokio::time::sleep(ASK_NEXT_AFTER * turn).await;
+            if position > 0 {
+                tokio::time::sleep(HEDGE_DELAY * position).await;
             }
             match member_ids_at(membership, addr).await {
                 // The broker does not know this client: it has restarted, or it refuses the heartbeats.

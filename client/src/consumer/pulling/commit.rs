@@ -1,4 +1,5 @@
-//! Commits the offset of a queue. Only its owner does so: the offset of a former one would move the group back.
+//! Commits a consumer's offset in one queue. Only the queue's current owner may commit, because a former owner's stale
+//! offset would move the group backwards.
 
 use std::time::Duration;
 
@@ -11,10 +12,12 @@ use crate::effects::Effects;
 use crate::error::{Error, Result};
 
 /// An unchanged offset is committed again after this time, in case the broker has lost it.
-const RECOMMIT: Duration = Duration::from_secs(30);
-/// How long a commit waits for the renewal of a lock that has become uncertain.
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a commit waits for the queue's lock to be renewed, if the lock may have been lost.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Commits the queue's offset, unless it is already stored, the queue is handed over, or a seek is pending. The result
+/// says whether anything was written.
 pub(super) async fn commit(
     store: &OffsetStore,
     queue: &AssignedQueue,
@@ -22,12 +25,12 @@ pub(super) async fn commit(
 ) -> Result<Effects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
-    let is_done = last.offset == Some(offset)
+    let is_up_to_date = last.offset == Some(offset)
         && match kind {
             CommitKind::Confirmed => last.is_confirmed,
-            CommitKind::Oneway => last.at.elapsed() < RECOMMIT,
+            CommitKind::Oneway => last.at.elapsed() < RECOMMIT_INTERVAL,
         };
-    if is_done || last.is_final || matches!(queue.phase(), Phase::MovesTo(_)) {
+    if is_up_to_date || last.is_final || matches!(queue.phase(), Phase::SeekingTo(_)) {
         return Ok(Effects::None);
     }
     if matches!(store, OffsetStore::Broker { .. }) {
@@ -52,15 +55,15 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
         Err(Error::BrokerNotFound { .. }) => return Ok(()),
         master => master?,
     };
-    if !queue.continues_at(&master).await? {
-        return Err(queue.not_owner());
+    if !queue.verify_continuity(&master).await? {
+        return Err(queue.not_owner_error());
     }
     let Some(lease) = &queue.lease else {
         return Ok(());
     };
     match timeout(RENEWAL_TIMEOUT, lease.confirm_owner()).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(queue.not_owner()),
+        Ok(false) => Err(queue.not_owner_error()),
         Err(_) => Err(Error::Timeout {
             what: format!("{master} did not renew the lock of {}", queue.queue),
             after: RENEWAL_TIMEOUT,
@@ -68,8 +71,9 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// A busy queue waits for no answer. The offset of an idle one is confirmed once, so that a stop needs no broker for it.
-async fn commit_in_passing(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
+/// One periodic commit. A busy queue commits one-way. An idle queue's offset is also confirmed once, so that a later
+/// stop need not contact the broker.
+async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;
     if is_idle {
@@ -84,7 +88,7 @@ pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
     let mut problem = None;
     loop {
         sleep(membership.settings.commit_every).await;
-        match commit_in_passing(store, queue).await {
+        match periodic_commit(store, queue).await {
             Ok(()) => problem = None,
             Err(error @ Error::Io { .. }) => {
                 let part = ConsumerPart::Queue((*queue.queue).clone());
@@ -92,7 +96,7 @@ pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
                     .get_or_insert_with(|| membership.health.indicator(part))
                     .report_failure(&error);
             }
-            // The pulls of the queue report a broker that is away.
+            // No health report is needed: the queue's pulls already report an unreachable broker.
             Err(error) => {
                 tracing::debug!(queue = %queue.queue, %error, "the offset was not committed; it is tried again")
             }
@@ -100,8 +104,9 @@ pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
     }
 }
 
-/// The end of all commits of a closed queue. `result` is that of the last one.
-pub(super) async fn end_commits(queue: &AssignedQueue, result: Result<()>) {
+/// Forbids further commits of a closed queue. `result` is that of the final commit: if it failed and the offset is not
+/// stored, a lost commit is reported.
+pub(super) async fn finalize_commits(queue: &AssignedQueue, result: Result<()>) {
     let mut last = queue.last_commit.lock().await;
     last.is_final = true;
     let offset = queue.committable();

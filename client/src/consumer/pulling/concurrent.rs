@@ -19,25 +19,26 @@ use crate::consumer::outcome::Outcome;
 use crate::hooks::HandlerEnd;
 
 /// If a failed message could not be sent back, its handler is called again after this time.
-const RETRY_HERE: Duration = Duration::from_secs(5);
+const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// For how many calls of the handler messages are taken at a time.
-const AT_ONCE: usize = 32;
+/// Messages are taken from the queue's buffer for up to this many handler calls at a time.
+const CALLS_PER_TAKE: usize = 32;
 /// If a handler blocks its thread for longer than this, each call gets its own task, so that all threads are used.
-/// After `SPREAD` the handler is measured again.
-const QUICK: Duration = Duration::from_micros(100);
-const SPREAD: Duration = Duration::from_millis(100);
+/// After `SPAWN_PERIOD`, a call is run inline and measured again.
+const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
+const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
-/// Starts each call of the handler in this task. A call that has to wait continues in its own task.
+/// Passes the queue's messages to the handler. Each call is first polled inline, and moves to its own task only if it
+/// has to wait.
 ///
-/// Calls start in the order of the offsets, and each one runs to its end during a drain. So the commit after it leaves no consumed
-/// message for the next owner.
+/// Calls start in offset order, and a drain lets the started calls finish. The final commit therefore covers every
+/// consumed message, and the queue's next owner gets no duplicates.
 pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let size = queue.membership.settings.handler_batch;
-    let mut spread_until: Option<Instant> = None;
-    let mut finished = Finished::default();
+    let mut spawn_until: Option<Instant> = None;
+    let mut finished = FinishedMessages::default();
     loop {
-        let taken = queue.take(size.saturating_mul(AT_ONCE));
+        let taken = queue.take(size.saturating_mul(CALLS_PER_TAKE));
         if taken.is_empty() {
             queue.arrived.notified().await;
             continue;
@@ -47,7 +48,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             let permit = match handler.permits.clone().try_acquire_owned() {
                 Ok(permit) => permit,
                 Err(_) => {
-                    finished.report(&queue);
+                    finished.flush(&queue);
                     handler.permit().await
                 }
             };
@@ -56,59 +57,60 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             }
             let batch = taken.by_ref().take(size).collect();
             let mut consuming = Box::pin(consume(queue.clone(), handler.clone(), batch, permit));
-            let begun = Instant::now();
-            if spread_until.is_none_or(|until| until <= begun) {
+            let started = Instant::now();
+            if spawn_until.is_none_or(|until| until <= started) {
                 let polled = poll_fn(|cx| Poll::Ready(consuming.as_mut().poll(cx))).await;
-                spread_until = (begun.elapsed() > QUICK).then(|| begun + SPREAD);
+                spawn_until = (started.elapsed() > MAX_INLINE_TIME).then(|| started + SPAWN_PERIOD);
                 if let Poll::Ready(consumed) = polled {
                     finished.add(consumed);
                     continue;
                 }
             }
-            let own = queue.clone();
+            let task_queue = queue.clone();
             queue.spawn(async move {
-                let mut finished = Finished::default();
+                let mut finished = FinishedMessages::default();
                 finished.add(consuming.await);
-                finished.report(&own);
+                finished.flush(&task_queue);
             });
         }
-        finished.report(&queue);
+        finished.flush(&queue);
         tokio::task::yield_now().await;
     }
 }
 
 /// Messages that were consumed and must still be counted and committed.
 #[derive(Default)]
-struct Finished {
+struct FinishedMessages {
     offsets: Vec<i64>,
-    took: Duration,
+    elapsed: Duration,
 }
 
-impl Finished {
-    fn add(&mut self, consumed: Consumed) {
-        self.took += consumed.took * u32::try_from(consumed.batch.len()).unwrap_or(u32::MAX);
+impl FinishedMessages {
+    fn add(&mut self, consumed: ConsumedBatch) {
+        self.elapsed += consumed.elapsed * u32::try_from(consumed.batch.len()).unwrap_or(u32::MAX);
         self.offsets
             .extend(consumed.batch.iter().map(Delivery::queue_offset));
     }
 
-    fn report(&mut self, queue: &AssignedQueue) {
+    fn flush(&mut self, queue: &AssignedQueue) {
         if self.offsets.is_empty() {
             return;
         }
-        let took = std::mem::take(&mut self.took);
+        let elapsed = std::mem::take(&mut self.elapsed);
         queue
             .membership
             .stats
-            .record_consumed(&queue.queue.topic, self.offsets.len(), took);
+            .record_consumed(&queue.queue.topic, self.offsets.len(), elapsed);
         queue.finish(self.offsets.drain(..));
     }
 }
 
-/// The messages of a call in which none has failed.
+/// The messages of a fully successful handler call. Empty if any message failed, since those calls are settled message
+/// by message.
 #[derive(Default)]
-struct Consumed {
+struct ConsumedBatch {
     batch: Vec<Delivery>,
-    took: Duration,
+    elapsed: Duration,
 }
 
 async fn consume(
@@ -116,7 +118,7 @@ async fn consume(
     handler: Arc<Handler>,
     batch: Vec<Delivery>,
     permit: OwnedSemaphorePermit,
-) -> Consumed {
+) -> ConsumedBatch {
     queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
     let HandlerResult {
         outcomes,
@@ -124,38 +126,37 @@ async fn consume(
         elapsed,
     } = handler.call(&queue.queue, &batch).await;
     if end == HandlerEnd::Done {
-        return Consumed {
-            batch,
-            took: elapsed,
-        };
+        return ConsumedBatch { batch, elapsed };
     }
     let settling = async {
         for (index, delivery) in batch.into_iter().enumerate() {
             settle(&queue, delivery, outcomes.get(index), elapsed).await;
         }
     };
-    // A broker that hangs must not keep the handlers from the other brokers' messages.
+    // Release the permit first, so that sending back to a hung broker does not block the handling of other brokers'
+    // messages.
     drop(permit);
     Box::pin(settling).await;
-    Consumed::default()
+    ConsumedBatch::default()
 }
 
-/// Finishes a message. One that has failed is sent back first.
+/// Marks a message as finished. A failed message is first sent back to the broker; if that fails, it is retried
+/// locally.
 async fn settle(
     queue: &Arc<AssignedQueue>,
     mut delivery: Delivery,
     outcome: Outcome,
-    took: Duration,
+    elapsed: Duration,
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
     let Some(level) = outcome.level() else {
         membership
             .stats
-            .record_consumed(&queue.queue.topic, 1, took);
+            .record_consumed(&queue.queue.topic, 1, elapsed);
         return queue.finish([offset]);
     };
-    membership.stats.record_failure(&queue.queue.topic, took);
+    membership.stats.record_failure(&queue.queue.topic, elapsed);
     if membership.settings.broadcast {
         tracing::warn!(
             id = delivery.id(),
@@ -164,18 +165,22 @@ async fn settle(
         return queue.finish([offset]);
     }
     let sent = match outcome.delay() {
-        Some(delay) => SendBack::of(membership).after_delay(&delivery, delay).await,
-        None => SendBack::of(membership).at_level(&delivery, level).await,
+        Some(delay) => SendBack::of(membership).retry_after(&delivery, delay).await,
+        None => {
+            SendBack::of(membership)
+                .retry_at_level(&delivery, level)
+                .await
+        }
     };
     let Err(error) = sent else {
         return queue.finish([offset]);
     };
-    let pause = outcome.delay().unwrap_or_default().max(RETRY_HERE);
+    let pause = outcome.delay().unwrap_or_default().max(LOCAL_RETRY_DELAY);
     tracing::warn!(id = delivery.id(), %error, "a message cannot be sent back; it is tried again here in {pause:?}");
     delivery.failed_here();
-    let own = queue.clone();
+    let task_queue = queue.clone();
     queue.spawn_until_draining(async move {
         tokio::time::sleep(pause).await;
-        own.put_back(vec![delivery]);
+        task_queue.put_back(vec![delivery]);
     });
 }

@@ -1,7 +1,8 @@
-//! Notices that a queue is no longer the one that was read. After a wipe, a restore or a lossy failover, new messages have the
-//! offsets of old ones, and a consumer that kept its offset would pass them.
+//! Detects that a broker's queue has diverged from what the consumer has read. After a wipe, a restore or a lossy
+//! failover, new messages reuse old offsets, and a consumer that kept its offset would skip them.
 //!
-//! All of these end the connection to the master. So the queue is checked once on each new connection.
+//! Each of these events closes the connection to the master, so the queue is checked once for each new connection. It
+//! has diverged if an offset that was already read now holds a message with a later store time.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
@@ -11,75 +12,75 @@ use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull;
 use parking_lot::Mutex;
 
-use super::offset_store::TIMEOUT;
+use super::offset_store::OFFSET_TIMEOUT;
 use crate::clock::now_ms;
 use crate::core::Core;
 use crate::error::{Error, Result};
 
 /// All messages before `offset` were stored no later than `time_ms`.
 #[derive(Clone, Copy, Default)]
-struct Landmark {
+struct Checkpoint {
     offset: i64,
     time_ms: i64,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Landmarks {
-    /// Behind the last message that was pulled, by the broker's clock.
-    pulled: Landmark,
-    /// Behind messages that this consumer has not seen: they are older than its start, or a filter has dropped them. The time is the
-    /// client's. If its clock is behind, these messages may be read again.
-    passed: Landmark,
+struct Checkpoints {
+    /// Just after the last pulled message. The time is from the broker's clock.
+    pulled: Checkpoint,
+    /// Just after the messages that this consumer skipped, because they predate its start or a filter dropped them. The
+    /// time is from the client's clock; if that clock is slow, these messages may be read again.
+    skipped: Checkpoint,
 }
 
 pub(super) struct Continuity {
-    landmarks: Mutex<Landmarks>,
-    /// The id of the connection for which the landmarks are known to hold.
-    checked_on: Mutex<Option<u64>>,
+    checkpoints: Mutex<Checkpoints>,
+    /// The id of the connection on which the checkpoints were last verified.
+    verified_connection: Mutex<Option<u64>>,
 }
 
 impl Continuity {
-    /// For an offset that the broker has just named.
+    /// Starts at an offset that the broker has just returned, so the current connection needs no check.
     pub(super) fn from_now(core: &Core, queue: &MessageQueue, offset: i64) -> Self {
         let continuity = Self::since(offset, now_ms());
         let connection = core
             .routes
             .master(&queue.broker_name)
             .and_then(|addr| core.remoting.connection(&addr));
-        *continuity.checked_on.lock() = connection.map(|connection| connection.id());
+        *continuity.verified_connection.lock() = connection.map(|connection| connection.id());
         continuity
     }
 
-    /// For an offset that was right at an earlier time.
+    /// Starts at an offset that was valid at `time_ms`.
     pub(super) fn since(offset: i64, time_ms: i64) -> Self {
         Self {
-            landmarks: Mutex::new(Landmarks {
-                passed: Landmark { offset, time_ms },
-                ..Landmarks::default()
+            checkpoints: Mutex::new(Checkpoints {
+                skipped: Checkpoint { offset, time_ms },
+                ..Checkpoints::default()
             }),
-            checked_on: Mutex::default(),
+            verified_connection: Mutex::default(),
         }
     }
 
-    pub(super) fn pulled_message(&self, offset: i64, stored_ms: i64) {
-        self.landmarks.lock().pulled = Landmark {
+    pub(super) fn record_pulled(&self, offset: i64, stored_ms: i64) {
+        self.checkpoints.lock().pulled = Checkpoint {
             offset: offset + 1,
             time_ms: stored_ms,
         };
     }
 
-    /// The next pull begins at this offset.
-    pub(super) fn passed_to(&self, offset: i64) {
-        let mut landmarks = self.landmarks.lock();
-        if offset > landmarks.passed.offset.max(landmarks.pulled.offset) {
-            landmarks.passed = Landmark {
+    /// Records that the next pull begins at `offset`.
+    pub(super) fn advance_to(&self, offset: i64) {
+        let mut checkpoints = self.checkpoints.lock();
+        if offset > checkpoints.skipped.offset.max(checkpoints.pulled.offset) {
+            checkpoints.skipped = Checkpoint {
                 offset,
                 time_ms: now_ms(),
             };
         }
     }
 
-    /// Returns the offset from which the master has other messages than those that were read, if there is one.
+    /// Returns the offset at which the master's queue diverges from what was read, or `None` if no divergence is found.
     pub(super) async fn check(
         &self,
         core: &Core,
@@ -91,57 +92,59 @@ impl Continuity {
             Some(connection) => connection.id(),
             None => Box::pin(core.remoting.connect(master)).await?.id(),
         };
-        if *self.checked_on.lock() == Some(connection) {
+        if *self.verified_connection.lock() == Some(connection) {
             return Ok(None);
         }
-        match Box::pin(self.find_break(core, group, queue, master)).await {
+        match Box::pin(self.find_divergence(core, group, queue, master)).await {
             Ok(None) => {}
             Err(error)
                 if error.is_access_failure() || error.code() == Some(response::SYSTEM_BUSY) =>
             {
                 return Err(error);
             }
-            // The search may need an archive that is away, which must not stop the reading of new messages.
+            // The search may need the broker's archive (long-term storage). An unavailable archive must not block
+            // reading new messages.
             Err(error @ (Error::Refused { .. } | Error::BadAnswer { .. })) => {
                 tracing::warn!(%queue, group, %error, "cannot check whether the broker has lost messages; the queue keeps its offset");
             }
             other => return other,
         }
-        *self.checked_on.lock() = Some(connection);
+        *self.verified_connection.lock() = Some(connection);
         Ok(None)
     }
 
-    async fn find_break(
+    async fn find_divergence(
         &self,
         core: &Core,
         group: &str,
         queue: &MessageQueue,
         master: &str,
     ) -> Result<Option<i64>> {
-        let Landmarks { pulled, passed } = *self.landmarks.lock();
-        let mut holds_until = 0;
-        for landmark in [pulled, passed] {
-            if landmark.offset <= holds_until {
+        let Checkpoints { pulled, skipped } = *self.checkpoints.lock();
+        let mut verified_until = 0;
+        for checkpoint in [pulled, skipped] {
+            if checkpoint.offset <= verified_until {
                 continue;
             }
             let newer = core
-                .first_offset_since(queue, landmark.time_ms + 1, TIMEOUT)
+                .first_offset_since(queue, checkpoint.time_ms + 1, OFFSET_TIMEOUT)
                 .await?;
-            if newer < landmark.offset {
-                // RocketMQ 4.x finds the nearest message, which may be an older one, and a broker's clock may have been set back.
+            if newer < checkpoint.offset {
+                // Confirm with the actual store time: RocketMQ 4.x returns the nearest message, which may be older, and
+                // a broker's clock may have been set back.
                 let stored_ms =
-                    stored_ms_at(core, group, queue, master, landmark.offset - 1).await?;
-                if stored_ms.is_none_or(|stored_ms| stored_ms > landmark.time_ms) {
-                    return Ok(Some(newer.max(holds_until)));
+                    stored_ms_at(core, group, queue, master, checkpoint.offset - 1).await?;
+                if stored_ms.is_none_or(|stored_ms| stored_ms > checkpoint.time_ms) {
+                    return Ok(Some(newer.max(verified_until)));
                 }
             }
-            holds_until = landmark.offset;
+            verified_until = checkpoint.offset;
         }
         Ok(None)
     }
 }
 
-/// `None` if the broker does not return a message at this offset.
+/// The store time of the message at `offset`, or `None` if the broker does not return it.
 async fn stored_ms_at(
     core: &Core,
     group: &str,
@@ -166,7 +169,7 @@ async fn stored_ms_at(
         .call(
             master,
             Command::request_with(request::PULL_MESSAGE, &header),
-            TIMEOUT,
+            OFFSET_TIMEOUT,
         )
         .await?;
     if answer.code == response::SYSTEM_BUSY {

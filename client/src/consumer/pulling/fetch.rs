@@ -1,4 +1,6 @@
-//! The loop that pulls a queue while there is room, and unpacks its messages (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8).
+//! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer
+//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at the queue's buffer limits, and at the memory budget
+//! that all queues of the consumer share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::filter_servers::FilterServers;
 use super::queue::AssignedQueue;
-use super::request::{Pull, Pulled};
+use super::request::{Pull, PullOutcome};
 use super::send_back::SendBack;
-use super::slot::Slot;
+use super::slot::QueueSlot;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::consumer::budget::MemoryCharge;
@@ -29,26 +31,26 @@ use crate::filter::Subscription;
 use crate::process_queue::ProcessQueue;
 
 /// Pause after a failed pull.
-const AFTER_ERROR: Duration = Duration::from_secs(1);
+const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 /// Pause while the broker cannot be reached.
-const WHILE_AWAY: Duration = Duration::from_millis(250);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
 /// Pause if there is no filter server to pull from.
-const WITHOUT_FILTER_SERVER: Duration = Duration::from_secs(3);
+const NO_FILTER_SERVER_BACKOFF: Duration = Duration::from_secs(3);
 /// Pause after a pull that reached the broker before the heartbeat with the subscription, and how often this may
 /// happen before it is treated like other errors.
-const AFTER_EARLY_PULL: Duration = Duration::from_millis(50);
-const EARLY_PULLS: u32 = 10;
-const BEFORE_TRYING_AGAIN: Duration = Duration::from_millis(20);
-/// Pause at a message that cannot be read. A new filter may leave it out.
-const AFTER_UNREADABLE: Duration = Duration::from_secs(30);
-/// A queue that has used up its part of the budget gets more when other queues free theirs.
-const CHECK_BUDGET_EVERY: Duration = Duration::from_secs(1);
-/// A broker that hangs must not keep a part of the budget from the other queues.
+const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_EARLY_PULLS: u32 = 10;
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+/// Pause before an unreadable message is pulled again. A changed filter may exclude it by then.
+const UNREADABLE_BACKOFF: Duration = Duration::from_secs(30);
+/// How often a full queue rechecks the budget, which other queues may have freed.
+const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a pull keeps its budget reservation, so that a hung broker cannot starve the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the loops of all queues share.
 #[derive(Default)]
-pub(super) struct Fetching {
+pub(super) struct SharedFetchState {
     pub(super) filter_servers: FilterServers,
     /// Notified when any queue has messages to hand out.
     pub(super) arrived: Notify,
@@ -57,26 +59,28 @@ pub(super) struct Fetching {
 }
 
 pub(super) struct Fetcher {
-    shared: Arc<Fetching>,
-    slot: Arc<Slot>,
+    shared: Arc<SharedFetchState>,
+    slot: Arc<QueueSlot>,
     queue: Arc<AssignedQueue>,
+    /// Whether the application polls for messages, instead of having a handler.
     is_polled: bool,
     suggested_broker: i64,
-    /// Room for the message at which the last answer was cut off. Without it, all queues would pull for the same free bytes.
+    /// Budget reserved for the first message of the last answer that did not fit. Without it, all queues would pull for
+    /// the same free bytes.
     reservation: Option<MemoryCharge>,
 }
 
 /// Why the rest of an answer was not unpacked.
-enum Obstacle {
-    NoRoom { record_bytes: usize },
-    Body(MessageView, CompressionError),
-    Record(MessageError),
+enum UnpackError {
+    OverBudget { record_bytes: usize },
+    UnreadableBody(MessageView, CompressionError),
+    MalformedRecord(MessageError),
 }
 
 impl Fetcher {
     pub(super) fn new(
-        shared: Arc<Fetching>,
-        slot: Arc<Slot>,
+        shared: Arc<SharedFetchState>,
+        slot: Arc<QueueSlot>,
         queue: Arc<AssignedQueue>,
         is_polled: bool,
     ) -> Self {
@@ -100,12 +104,12 @@ impl Fetcher {
                 early_pulls = 0;
                 continue;
             };
-            let pause = if error.is_early() && early_pulls < EARLY_PULLS {
+            let pause = if error.is_early() && early_pulls < MAX_EARLY_PULLS {
                 early_pulls += 1;
-                AFTER_EARLY_PULL
+                EARLY_PULL_BACKOFF
             } else {
                 self.slot.indicator.report_failure(&error);
-                pause_after(&error)
+                backoff_for(&error)
             };
             self.recover_from(&error).await;
             sleep(pause).await;
@@ -113,22 +117,22 @@ impl Fetcher {
     }
 
     async fn wait_while_paused(&mut self) {
-        let switches = [&self.queue.membership.suspended, &self.slot.paused];
-        while let Some(switch) = switches.iter().find(|switch| *switch.borrow()) {
+        let pause_flags = [&self.queue.membership.suspended, &self.slot.paused];
+        while let Some(flag) = pause_flags.iter().find(|flag| *flag.borrow()) {
             self.reservation = None;
             self.slot.indicator.report_healthy();
-            _ = switch.subscribe().wait_for(|is_on| !is_on).await;
+            _ = flag.subscribe().wait_for(|is_on| !is_on).await;
         }
     }
 
-    /// Whether the budget allows more for this queue, if it holds so many bytes. Beside other queues it takes no more than it leaves
-    /// free, so that they go on when it is stuck.
+    /// Whether the budget lets this queue grow when it already holds `bytes`. If there are other queues, it may hold no
+    /// more than remains free, so that they can continue when it is stuck.
     fn may_grow_from(&self, bytes: usize) -> bool {
         let is_alone = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
         self.queue.membership.budget.available() > if is_alone { 0 } else { bytes }
     }
 
-    /// Waits until the queue is below its own limits. An empty one always is.
+    /// Waits until the queue is below its buffer limits. An empty queue always is.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -139,7 +143,7 @@ impl Fetcher {
                 })
         };
         while !has_room() {
-            _ = timeout(CHECK_BUDGET_EVERY, self.queue.freed.notified()).await;
+            _ = timeout(BUDGET_CHECK_INTERVAL, self.queue.freed.notified()).await;
         }
     }
 
@@ -151,30 +155,33 @@ impl Fetcher {
             budget,
             ..
         } = &*queue.membership;
-        let begun = Instant::now();
+        let started = Instant::now();
         queue.last_pull_ms.store(now_ms(), Ordering::Relaxed);
         let subscription = queue.membership.subscription(&queue.queue.topic);
         let pulled = self.pull(subscription.as_ref()).await;
         let reservation = self.reservation.take();
         let (header, records) = match pulled? {
-            Pulled::Records(header, records) => (header, records),
-            Pulled::OffsetMoved(header) => {
+            PullOutcome::Records(header, records) => (header, records),
+            PullOutcome::OffsetMoved(header) => {
                 queue.correct_offset(header.next_begin_offset, header.min_offset);
                 (header, Bytes::new())
             }
-            Pulled::TryAgain => {
-                sleep(BEFORE_TRYING_AGAIN).await;
+            PullOutcome::TryAgain => {
+                sleep(RETRY_BACKOFF).await;
                 return Ok(());
             }
         };
         self.suggested_broker = header.suggest_which_broker_id;
-        let asked_for = queue.read(ProcessQueue::next);
-        let (count, obstacle) = self.unpack(&header, records, subscription.as_deref(), reservation);
-        stats.record_pull(&queue.queue.topic, count, begun.elapsed());
-        match obstacle {
-            Some(Obstacle::Record(error)) => return Err(self.unreadable(error)),
-            Some(Obstacle::Body(record, error)) => Box::pin(self.bury(record, error)).await?,
-            Some(Obstacle::NoRoom { record_bytes }) => {
+        let requested_offset = queue.read(ProcessQueue::next);
+        let (count, unpack_error) =
+            self.unpack(&header, records, subscription.as_deref(), reservation);
+        stats.record_pull(&queue.queue.topic, count, started.elapsed());
+        match unpack_error {
+            Some(UnpackError::MalformedRecord(error)) => return Err(self.unreadable_error(error)),
+            Some(UnpackError::UnreadableBody(record, error)) => {
+                Box::pin(self.dead_letter(record, error)).await?
+            }
+            Some(UnpackError::OverBudget { record_bytes }) => {
                 self.slot.indicator.report_healthy();
                 sleep(settings.pull_pause).await;
                 self.wait_for_room().await;
@@ -186,14 +193,14 @@ impl Fetcher {
         self.slot.indicator.report_healthy();
         if count > 0 && !settings.pull_pause.is_zero() {
             sleep(settings.pull_pause).await;
-        } else if queue.read(ProcessQueue::next) == asked_for {
-            // Not every server holds a pull that finds nothing.
-            sleep_until(begun + MIN_PERIOD).await;
+        } else if queue.read(ProcessQueue::next) == requested_offset {
+            // Avoid a busy loop with a server that answers an empty pull at once.
+            sleep_until(started + MIN_PERIOD).await;
         }
         Ok(())
     }
 
-    async fn pull(&mut self, subscription: Option<&Arc<Subscription>>) -> Result<Pulled> {
+    async fn pull(&mut self, subscription: Option<&Arc<Subscription>>) -> Result<PullOutcome> {
         let pull = Pull {
             queue: &self.queue,
             subscription,
@@ -212,14 +219,14 @@ impl Fetcher {
         answer.await
     }
 
-    /// Adds the records to the queue, up to the first obstacle. Returns how many it has added.
+    /// Adds records to the queue's buffer until one fails. Returns the number added, and the reason for stopping early.
     fn unpack(
         &self,
         header: &PullMessageResponse,
         records: Bytes,
         subscription: Option<&Subscription>,
         reservation: Option<MemoryCharge>,
-    ) -> (usize, Option<Obstacle>) {
+    ) -> (usize, Option<UnpackError>) {
         let Membership {
             core,
             group,
@@ -232,24 +239,25 @@ impl Fetcher {
         let mut messages = Vec::new();
         let mut unpacked = budget.charge(0);
         let result = split_records(records).try_for_each(|record| {
-            let record = record.map_err(Obstacle::Record)?;
+            let record = record.map_err(UnpackError::MalformedRecord)?;
             next = record.queue_offset();
             if subscription.is_none_or(|subscription| subscription.takes(record.tags())) {
                 let is_compressed = sys_flag::message::is_compressed(record.sys_flag());
-                // Plain bodies share the memory of their answer, so only the first one needs room.
+                // Uncompressed bodies share the answer's buffer, so of those only the first is checked against the
+                // budget.
                 let needs_room = if messages.is_empty() {
                     reservation.is_none()
                 } else {
                     is_compressed
                 };
                 if needs_room && !self.may_grow_from(held_bytes + unpacked.bytes()) {
-                    return Err(Obstacle::NoRoom {
+                    return Err(UnpackError::OverBudget {
                         record_bytes: record.size(),
                     });
                 }
                 let body = match Delivery::plain_body(&core.settings, &record) {
                     Ok(body) => body,
-                    Err(error) => return Err(Obstacle::Body(record, error)),
+                    Err(error) => return Err(UnpackError::UnreadableBody(record, error)),
                 };
                 if is_compressed {
                     unpacked.resize(unpacked.bytes() + body.len());
@@ -282,9 +290,10 @@ impl Fetcher {
         (count, result.err())
     }
 
-    /// Makes an unreadable message a dead letter, if a failing handler would lead to one too. Otherwise the queue stops at it. So it
-    /// does if a build with another feature could read the message.
-    async fn bury(&self, record: MessageView, error: CompressionError) -> Result<()> {
+    /// Makes an unreadable message a dead letter. Returns an error instead, which stops the queue at the message, if
+    /// this consumer never creates dead letters on its own, or if a build with another Cargo feature could read the
+    /// message.
+    async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {
         let Membership {
             core,
             group,
@@ -293,7 +302,7 @@ impl Fetcher {
         } = &*self.queue.membership;
         let retries_for_ever = settings.is_ordered && settings.max_retries.is_none();
         if self.is_polled || settings.broadcast || retries_for_ever || error.is_missing_feature() {
-            return Err(self.unreadable(error));
+            return Err(self.unreadable_error(error));
         }
         let offset = record.queue_offset();
         let message = Delivery::with_body(
@@ -305,13 +314,15 @@ impl Fetcher {
             0,
         );
         message.explain(&error);
-        SendBack::of(&self.queue.membership).bury(&message).await?;
+        SendBack::of(&self.queue.membership)
+            .dead_letter(&message)
+            .await?;
         tracing::error!(queue = %self.queue.queue, group, offset, %error, "a message cannot be read, and is now a dead letter");
         self.queue.put(Vec::new(), offset + 1);
         Ok(())
     }
 
-    fn unreadable(&self, reason: impl ToString) -> Error {
+    fn unreadable_error(&self, reason: impl ToString) -> Error {
         Error::Unreadable {
             queue: (*self.queue.queue).clone(),
             offset: self.queue.read(ProcessQueue::next),
@@ -337,14 +348,14 @@ impl Fetcher {
     }
 }
 
-fn pause_after(error: &Error) -> Duration {
+fn backoff_for(error: &Error) -> Duration {
     match error {
-        Error::Unreadable { .. } => AFTER_UNREADABLE,
-        Error::NoFilterServer { .. } => WITHOUT_FILTER_SERVER,
-        // Nothing was sent, and connections and routes have their own limits.
-        Error::BrokerNotFound { .. } => WHILE_AWAY,
-        Error::Call(call) if call.never_sent() => WHILE_AWAY,
-        _ => AFTER_ERROR,
+        Error::Unreadable { .. } => UNREADABLE_BACKOFF,
+        Error::NoFilterServer { .. } => NO_FILTER_SERVER_BACKOFF,
+        // A short pause is enough: nothing was sent, and reconnects and route refreshes have their own rate limits.
+        Error::BrokerNotFound { .. } => UNREACHABLE_BACKOFF,
+        Error::Call(call) if call.never_sent() => UNREACHABLE_BACKOFF,
+        _ => ERROR_BACKOFF,
     }
 }
 
@@ -366,7 +377,7 @@ mod tests {
         // without success, and then a pull to another address starts, after the longest pause of a failed connection.
         let lookup = 2 * shared.request_timeout.min(connect.connect_timeout);
         let noticed = connect.silence.max(own.pull_hold + LONG_POLL_MARGIN);
-        let silent = noticed + lookup + AFTER_ERROR + connect.backoff_max;
+        let silent = noticed + lookup + ERROR_BACKOFF + connect.backoff_max;
         assert!(silent <= most, "{silent:?}");
         // A change of a route or of the group's members that caused neither an error nor a notification.
         let unnoticed = shared.route_refresh.max(own.rebalance_every) + shared.request_timeout;
@@ -375,9 +386,9 @@ mod tests {
         let beat = shared.heartbeat + shared.request_timeout;
         assert!(beat <= most, "{beat:?}");
         let waits = [
-            AFTER_ERROR,
-            WITHOUT_FILTER_SERVER,
-            AFTER_EARLY_PULL * EARLY_PULLS,
+            ERROR_BACKOFF,
+            NO_FILTER_SERVER_BACKOFF,
+            EARLY_PULL_BACKOFF * MAX_EARLY_PULLS,
         ];
         assert!(waits.iter().all(|wait| *wait <= Duration::from_secs(3)));
     }

@@ -1,4 +1,5 @@
-//! Chooses among the filter servers of a broker.
+//! Chooses the filter server for a pull, avoiding those that have recently failed. Filter servers run beside a broker,
+//! and apply a consumer's WebAssembly filter to its pulls.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,11 +10,12 @@ use tokio::time::Instant;
 use crate::random;
 
 /// How long to avoid a filter server that has failed.
-const AVOID: Duration = Duration::from_secs(30);
+const AVOID_DURATION: Duration = Duration::from_secs(30);
 
 /// Filter servers that have recently failed.
 #[derive(Debug, Default)]
 pub(super) struct FilterServers {
+    /// By address: until when the server is avoided.
     avoided: Mutex<HashMap<String, Instant>>,
 }
 
@@ -22,30 +24,32 @@ impl FilterServers {
     pub(super) fn pick<'a>(&self, all: &'a [String], now: Instant) -> Option<&'a str> {
         let mut avoided = self.avoided.lock();
         avoided.retain(|_, until| *until > now);
-        let good: Vec<&String> = all
+        let healthy: Vec<&String> = all
             .iter()
             .filter(|addr| !avoided.contains_key(*addr))
             .collect();
-        match good.is_empty() {
-            false => good
-                .get(random::below(good.len()))
+        match healthy.is_empty() {
+            false => healthy
+                .get(random::below(healthy.len()))
                 .map(|addr| addr.as_str()),
             true => all.get(random::below(all.len())).map(String::as_str),
         }
     }
 
     /// Whether there is a filter server that has not recently failed.
-    pub(super) fn has_good(&self, all: &[String], now: Instant) -> bool {
+    pub(super) fn has_healthy(&self, all: &[String], now: Instant) -> bool {
         let avoided = self.avoided.lock();
-        let good = |addr: &String| avoided.get(addr).is_none_or(|until| *until <= now);
-        all.iter().any(good)
+        let is_healthy = |addr: &String| avoided.get(addr).is_none_or(|until| *until <= now);
+        all.iter().any(is_healthy)
     }
 
-    pub(super) fn failed(&self, addr: &str, now: Instant) {
-        self.avoided.lock().insert(addr.to_owned(), now + AVOID);
+    pub(super) fn record_failure(&self, addr: &str, now: Instant) {
+        self.avoided
+            .lock()
+            .insert(addr.to_owned(), now + AVOID_DURATION);
     }
 
-    pub(super) fn worked(&self, addr: &str) {
+    pub(super) fn record_success(&self, addr: &str) {
         let mut avoided = self.avoided.lock();
         if !avoided.is_empty() {
             avoided.remove(addr);
@@ -61,18 +65,18 @@ mod tests {
     fn a_failed_filter_server_is_avoided_for_30_seconds() {
         let (servers, now) = (FilterServers::default(), Instant::now());
         let all = ["a:1".to_owned(), "b:1".to_owned()];
-        servers.failed("a:1", now);
+        servers.record_failure("a:1", now);
         assert!((0..50).all(|_| servers.pick(&all, now) == Some("b:1")));
         let later = now + Duration::from_secs(31);
         assert!((0..200).any(|_| servers.pick(&all, later) == Some("a:1")));
-        servers.failed("a:1", later);
-        servers.failed("b:1", later);
+        servers.record_failure("a:1", later);
+        servers.record_failure("b:1", later);
         assert!(
             servers.pick(&all, later).is_some(),
             "better a bad one than none"
         );
-        assert!(!servers.has_good(&all, later));
-        assert!(servers.has_good(&all, later + AVOID));
+        assert!(!servers.has_healthy(&all, later));
+        assert!(servers.has_healthy(&all, later + AVOID_DURATION));
         assert_eq!(servers.pick(&[], later), None);
     }
 }

@@ -1,4 +1,6 @@
-//! What the lock of a queue allows its consumer to do, and for how long.
+//! A consumer's view of its lock on a queue. The broker grants the lock for a limited time, and a background task
+//! renews it. A `Lease` says whether the consumer can still be sure that it owns the queue, and so may commit offsets
+//! and run ordered handlers.
 
 use std::time::Duration;
 
@@ -9,10 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::Error;
 
 /// A queue usually changes its owner within this time.
-pub(super) const HANDOVER: Duration = Duration::from_secs(3);
-/// For so long after a renewal, the consumer commits and starts ordered handlers.
-const CERTAIN_FOR: Duration = Duration::from_secs(30);
-/// So long after a renewal, ordered handlers are cancelled. The broker keeps the lock for 60 s.
+pub(super) const HANDOVER_TIME: Duration = Duration::from_secs(3);
+/// For how long after a renewal the consumer may commit and start ordered handlers.
+const VALID_FOR: Duration = Duration::from_secs(30);
+/// Ordered handlers are cancelled when the last renewal is this old. The broker keeps the lock for 60 s.
 const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 
 #[derive(Clone)]
@@ -20,34 +22,34 @@ pub(super) enum LockState {
     Requested,
     /// The request has failed.
     Unavailable(Error),
-    Refused(Holder),
+    Refused(LockHolder),
     Held {
         /// When the last successful request was sent.
         since: Instant,
         connection: Connection,
     },
-    /// It was held, and then another client got it.
+    /// The lock was held, and then another client got it.
     Lost,
 }
 
 /// Who has a lock that was refused.
 #[derive(Clone, Copy)]
-pub(super) enum Holder {
-    /// The broker says that it is a running member of the group.
+pub(super) enum LockHolder {
+    /// The broker confirms that the holder is a live member of the group.
     Member,
-    /// It may have crashed.
+    /// The broker gives no information, so the holder may have crashed.
     Unknown,
 }
 
 impl LockState {
     fn is_lost(&self) -> bool {
-        matches!(self, Self::Lost | Self::Refused(Holder::Member))
+        matches!(self, Self::Lost | Self::Refused(LockHolder::Member))
     }
 
     fn is_owner(&self) -> bool {
         match self {
             Self::Held { since, connection } => {
-                since.elapsed() < CERTAIN_FOR && !connection.is_closed()
+                since.elapsed() < VALID_FOR && !connection.is_closed()
             }
             // A concurrent consumer may have taken the queue without its lock.
             other => !other.is_lost(),
@@ -55,7 +57,7 @@ impl LockState {
     }
 }
 
-/// A view of one claim to a lock.
+/// A read-only view of the state of one queue's lock.
 #[derive(Clone)]
 pub(super) struct Lease(watch::Receiver<LockState>);
 
@@ -64,7 +66,7 @@ impl Lease {
         Self(state)
     }
 
-    /// Waits for the result of the next request. A new lease returns the latest one at once.
+    /// Waits for the result of the next lock request. On a new lease, returns the latest result at once.
     pub(super) async fn next_state(&mut self) -> LockState {
         match self.0.changed().await {
             Ok(()) => self.0.borrow_and_update().clone(),
@@ -80,7 +82,7 @@ impl Lease {
         }
     }
 
-    /// Of a queue that was taken: whether no other member can have taken it since.
+    /// Whether no other member can have taken over the queue. Meaningful only after this consumer has acquired it.
     pub(super) fn is_owner(&self) -> bool {
         self.0.borrow().is_owner()
     }
@@ -95,12 +97,12 @@ impl Lease {
     }
 
     /// Returns when another client has the lock.
-    pub(super) async fn lost(&self) {
+    pub(super) async fn wait_until_lost(&self) {
         _ = self.0.clone().wait_for(LockState::is_lost).await;
     }
 
     /// Returns when another client has the lock, or could get it soon.
-    pub(super) async fn expired(&self) {
+    pub(super) async fn wait_until_expired(&self) {
         let mut lease = self.clone();
         let mut state = lease.0.borrow_and_update().clone();
         while let LockState::Held { since, .. } = state {
@@ -114,8 +116,8 @@ impl Lease {
         }
     }
 
-    /// Returns when the claim has been released.
-    pub(super) async fn ended(mut self) {
+    /// Returns when this consumer has released the lock.
+    pub(super) async fn wait_until_released(mut self) {
         while self.0.changed().await.is_ok() {}
     }
 }

@@ -1,6 +1,8 @@
-//! Locks of queues at their brokers (`RebalanceImpl` of RocketMQ 4.9.8). The holder of the lock owns the queue.
+//! Acquires, renews and releases a consumer's queue locks at the brokers (`RebalanceImpl` of RocketMQ 4.9.8). The
+//! holder of a lock owns the queue.
 //!
-//! One task for each broker sends all its requests. So an unlock never overtakes a lock, and a broker that hangs delays no other.
+//! One task for each broker sends all lock requests, so an unlock never overtakes a lock, and a hung broker does not
+//! delay the others.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,168 +18,172 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::lease::{HANDOVER, Holder, Lease, LockState};
+use super::lease::{HANDOVER_TIME, Lease, LockHolder, LockState};
 use crate::consumer::membership::Membership;
 use crate::core::body_of;
 use crate::error::{Error, Result};
 
-const RENEW_EVERY: Duration = Duration::from_secs(20);
+const RENEW_INTERVAL: Duration = Duration::from_secs(20);
 /// How often to ask for a lock that another member is probably about to release.
-const ASK_DURING_HANDOVER: Duration = Duration::from_millis(50);
-const ASK_AGAIN: Duration = Duration::from_millis(500);
-/// Short, because a stop waits for it.
+const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Kept short, because stopping the consumer waits for the unlock.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) struct Locks {
+pub(super) struct QueueLocks {
     membership: Arc<Membership>,
-    keepers: Mutex<HashMap<String, Arc<Keeper>>>,
+    by_broker: Mutex<HashMap<String, Arc<BrokerLocks>>>,
 }
 
-impl Locks {
+impl QueueLocks {
     pub(super) fn new(membership: Arc<Membership>) -> Self {
         Self {
             membership,
-            keepers: Mutex::default(),
+            by_broker: Mutex::default(),
         }
     }
 
-    fn keeper(&self, queue: &MessageQueue) -> Arc<Keeper> {
-        let new_keeper = || {
-            Arc::new(Keeper {
+    fn broker_locks(&self, queue: &MessageQueue) -> Arc<BrokerLocks> {
+        let create = || {
+            Arc::new(BrokerLocks {
                 membership: self.membership.clone(),
                 broker_name: queue.broker_name.clone(),
                 table: Mutex::default(),
                 changed: Notify::new(),
             })
         };
-        self.keepers
+        self.by_broker
             .lock()
             .entry(queue.broker_name.clone())
-            .or_insert_with(new_keeper)
+            .or_insert_with(create)
             .clone()
     }
 
-    /// Frees a lock that an earlier run with this client id may have left. The broker would take it for one of a running member.
-    pub(super) fn disown(&self, queue: &MessageQueue) {
-        let keeper = self.keeper(queue);
-        let mut table = keeper.table.lock();
+    /// Releases a lock that an earlier process with this client id may have left. The broker would otherwise consider
+    /// it held by a live member.
+    pub(super) fn release_stale(&self, queue: &MessageQueue) {
+        let broker_locks = self.broker_locks(queue);
+        let mut table = broker_locks.table.lock();
         if !table.claimed.contains_key(queue) {
             table.to_unlock.insert(queue.clone());
             table.unlock_due = Some(Instant::now());
-            keeper.wake(&mut table);
+            broker_locks.wake(&mut table);
         }
     }
 
     /// Asks for the lock and renews it, until the claim is released.
-    pub(super) fn claim(&self, queue: &MessageQueue) -> Claim {
-        let keeper = self.keeper(queue);
-        let (state, watched) = watch::channel(LockState::Requested);
+    pub(super) fn claim(&self, queue: &MessageQueue) -> LockClaim {
+        let broker_locks = self.broker_locks(queue);
+        let (state, receiver) = watch::channel(LockState::Requested);
         let now = Instant::now();
-        let mut table = keeper.table.lock();
+        let mut table = broker_locks.table.lock();
         table.to_unlock.remove(queue);
         let before = table.claimed.insert(
             queue.clone(),
-            Entry {
+            ClaimEntry {
                 state,
-                since: now,
+                claimed_at: now,
                 due: now,
             },
         );
         debug_assert!(before.is_none(), "a queue has one claim at a time");
-        keeper.wake(&mut table);
+        broker_locks.wake(&mut table);
         drop(table);
-        Claim {
-            keeper,
+        LockClaim {
+            broker_locks,
             queue: queue.clone(),
-            lease: Lease::new(watched),
+            lease: Lease::new(receiver),
         }
     }
 }
 
-pub(super) struct Claim {
-    keeper: Arc<Keeper>,
+/// The intent to hold one queue's lock. `lease` shows whether the lock is currently granted.
+pub(super) struct LockClaim {
+    broker_locks: Arc<BrokerLocks>,
     queue: MessageQueue,
     pub(super) lease: Lease,
 }
 
-impl Claim {
+impl LockClaim {
     /// Returns after the first attempt to unlock the queue.
     pub(super) async fn release(self) {
         {
-            let mut table = self.keeper.table.lock();
+            let mut table = self.broker_locks.table.lock();
             let entry = table
                 .claimed
                 .remove(&self.queue)
                 .expect("only the claim removes its entry");
             table.released.push(entry);
-            // Even if it was refused so far: a request may be under way, or its answer may be lost.
+            // Unlock even if the lock was never granted: a request may be in flight, or its answer may have been lost.
             table.to_unlock.insert(self.queue);
-            // A stop unlocks all queues in one request. No member asks for them before this one has left.
+            // When stopping, wait to unlock all queues in one request. No other member asks for them before this one
+            // has left the group.
             let waits_for_others =
-                self.keeper.membership.stopping.is_cancelled() && !table.claimed.is_empty();
+                self.broker_locks.membership.stopping.is_cancelled() && !table.claimed.is_empty();
             table.unlock_due = Some(
                 Instant::now()
                     + if waits_for_others {
-                        ASK_AGAIN
+                        RETRY_INTERVAL
                     } else {
                         Duration::ZERO
                     },
             );
         }
-        self.keeper.changed.notify_one();
-        self.lease.ended().await;
+        self.broker_locks.changed.notify_one();
+        self.lease.wait_until_released().await;
     }
 }
 
-/// Keeps the locks at one broker.
-struct Keeper {
+/// This consumer's locks at one broker.
+struct BrokerLocks {
     membership: Arc<Membership>,
     broker_name: String,
-    table: Mutex<Table>,
+    table: Mutex<LockTable>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Table {
-    claimed: BTreeMap<MessageQueue, Entry>,
-    /// Dropping these ends their leases.
-    released: Vec<Entry>,
+struct LockTable {
+    claimed: BTreeMap<MessageQueue, ClaimEntry>,
+    /// Released claims that await their unlock request. Dropping an entry lets `LockClaim::release` return.
+    released: Vec<ClaimEntry>,
     to_unlock: BTreeSet<MessageQueue>,
     unlock_due: Option<Instant>,
-    /// Over which the locks were last granted. When it closes, other members may take them.
+    /// The connection on which the locks were last granted. When it closes, other members may take them.
     connection: Option<Connection>,
     has_task: bool,
 }
 
-impl Table {
+impl LockTable {
     fn renew_all(&mut self) {
         let now = Instant::now();
         self.claimed.values_mut().for_each(|entry| entry.due = now);
     }
 }
 
-struct Entry {
+struct ClaimEntry {
     state: watch::Sender<LockState>,
-    since: Instant,
-    /// When to ask next.
+    claimed_at: Instant,
+    /// When to send the next lock request.
     due: Instant,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Demand {
-    FreeLocks,
-    /// A member that has crashed never unlocks. Ordered consumers wait for the expiry instead, because it may still be running.
+enum LockMode {
+    OnlyIfFree,
+    /// Also takes over the locks of clients that have left the group, since a crashed member never unlocks. Ordered
+    /// consumers wait for the expiry instead, because the holder may still be running.
     AlsoFromFormerMembers,
 }
 
-struct Answer {
+struct LockAnswer {
     granted: BTreeSet<MessageQueue>,
-    holder_of_others: Holder,
+    holder_of_refused: LockHolder,
     connection: Connection,
 }
 
-impl Keeper {
-    fn wake(self: &Arc<Self>, table: &mut Table) {
+impl BrokerLocks {
+    fn wake(self: &Arc<Self>, table: &mut LockTable) {
         if !std::mem::replace(&mut table.has_task, true) {
             tokio::spawn(self.clone().run());
         }
@@ -187,8 +193,8 @@ impl Keeper {
     async fn run(self: Arc<Self>) {
         loop {
             self.unlock().await;
-            self.lock(Demand::FreeLocks).await;
-            self.lock(Demand::AlsoFromFormerMembers).await;
+            self.lock(LockMode::OnlyIfFree).await;
+            self.lock(LockMode::AlsoFromFormerMembers).await;
             let (due, connection) = {
                 let mut table = self.table.lock();
                 let Some(due) = table
@@ -217,30 +223,33 @@ impl Keeper {
         }
     }
 
-    fn demand_of(&self, entry: &Entry) -> Demand {
+    fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
-        if is_held || self.membership.settings.is_ordered || entry.since.elapsed() < HANDOVER {
-            Demand::FreeLocks
+        if is_held
+            || self.membership.settings.is_ordered
+            || entry.claimed_at.elapsed() < HANDOVER_TIME
+        {
+            LockMode::OnlyIfFree
         } else {
-            Demand::AlsoFromFormerMembers
+            LockMode::AlsoFromFormerMembers
         }
     }
 
-    /// Asks for the locks that are due and have this demand.
-    async fn lock(&self, demand: Demand) {
-        let asked = Instant::now();
+    /// Requests the locks that are due and need this mode, and publishes the results to their leases.
+    async fn lock(&self, mode: LockMode) {
+        let requested_at = Instant::now();
         let queues: Vec<MessageQueue> = {
             let table = self.table.lock();
             let due = table
                 .claimed
                 .iter()
-                .filter(|(_, entry)| entry.due <= asked && self.demand_of(entry) == demand);
+                .filter(|(_, entry)| entry.due <= requested_at && self.lock_mode_of(entry) == mode);
             due.map(|(queue, _)| queue.clone()).collect()
         };
         if queues.is_empty() {
             return;
         }
-        let answer = self.ask(&queues, demand).await;
+        let answer = self.request_locks(&queues, mode).await;
         let mut table = self.table.lock();
         if let Ok(answer) = &answer {
             let before = table.connection.replace(answer.connection.clone());
@@ -255,22 +264,22 @@ impl Keeper {
             };
             let was_held = matches!(*entry.state.borrow(), LockState::Held { .. });
             let is_lost = matches!(*entry.state.borrow(), LockState::Lost);
-            entry.due = now + ASK_AGAIN;
+            entry.due = now + RETRY_INTERVAL;
             let state = match &answer {
                 _ if is_lost => continue,
                 Ok(answer) if answer.granted.contains(queue) => {
-                    entry.due = asked + RENEW_EVERY;
+                    entry.due = requested_at + RENEW_INTERVAL;
                     LockState::Held {
-                        since: asked,
+                        since: requested_at,
                         connection: answer.connection.clone(),
                     }
                 }
                 Ok(_) if was_held => LockState::Lost,
                 Ok(answer) => {
-                    if entry.since.elapsed() < HANDOVER {
-                        entry.due = now + ASK_DURING_HANDOVER;
+                    if entry.claimed_at.elapsed() < HANDOVER_TIME {
+                        entry.due = now + HANDOVER_RETRY_INTERVAL;
                     }
-                    LockState::Refused(answer.holder_of_others)
+                    LockState::Refused(answer.holder_of_refused)
                 }
                 Err(_) if was_held => continue,
                 Err(error) => LockState::Unavailable(error.clone()),
@@ -279,11 +288,11 @@ impl Keeper {
         }
     }
 
-    async fn ask(&self, queues: &[MessageQueue], demand: Demand) -> Result<Answer> {
+    async fn request_locks(&self, queues: &[MessageQueue], mode: LockMode) -> Result<LockAnswer> {
         let core = &self.membership.core;
         let addr = core.master(&queues[0].topic, &self.broker_name).await?;
         let mut request = self.request(request::LOCK_BATCH_MQ, queues.to_vec());
-        if demand == Demand::AlsoFromFormerMembers {
+        if mode == LockMode::AlsoFromFormerMembers {
             request = request.with_ext(FROM_FORMER_MEMBERS, "true");
         }
         let connection = core.remoting.connect(&addr).await?;
@@ -291,18 +300,19 @@ impl Keeper {
             .call(&addr, request, core.settings.request_timeout)
             .await?;
         let body = body_of(&addr, &answer, LockBatchResponseBody::from_json)?;
-        Ok(Answer {
+        Ok(LockAnswer {
             granted: body.lock_ok_mq_set.into_iter().collect(),
-            holder_of_others: if answer.ext.contains(FROM_FORMER_MEMBERS) {
-                Holder::Member
+            holder_of_refused: if answer.ext.contains(FROM_FORMER_MEMBERS) {
+                LockHolder::Member
             } else {
-                Holder::Unknown
+                LockHolder::Unknown
             },
             connection,
         })
     }
 
-    /// Tries again for as long as the consumer runs: a broker keeps its locks over a restart, and the next owner waits for them.
+    /// Sends the pending unlocks if they are due. Retryable failures are retried while the consumer runs, because a
+    /// broker keeps its locks across a restart, and the next owner waits for them.
     async fn unlock(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
         let (queues, _released) = {
@@ -337,7 +347,9 @@ impl Keeper {
         match unlocked {
             Err(error) if error.is_retryable() && !stopping.is_cancelled() => {
                 tracing::debug!(broker = self.broker_name, %error, "queues are not unlocked yet");
-                table.unlock_due.get_or_insert(Instant::now() + ASK_AGAIN);
+                table
+                    .unlock_due
+                    .get_or_insert(Instant::now() + RETRY_INTERVAL);
             }
             _ => table
                 .to_unlock

@@ -1,7 +1,8 @@
 //! Pull mode: the members of a group divide the queues among themselves, and commit offsets.
 //!
-//! `balance` decides which queues this member gets, and `assignment` starts a task for each. That task is in `owner`, which is the
-//! place to begin reading. It has the queue pulled (`fetch`) and consumed (`concurrent`, `ordered` or `polls`).
+//! `balance` decides which queues this member gets, and `assignment` starts a task for each queue. Begin reading at
+//! that task, in `owner`. It runs the fetch loop (`fetch`), whose messages go to a handler (`concurrent`, `ordered`) or
+//! to an application that polls (`polls`).
 
 mod assignment;
 mod balance;
@@ -26,6 +27,6 @@ mod start;
 
 pub(super) use assignment::Assignment;
 pub(super) use balance::keep_balanced;
-pub(super) use offset_store::TIMEOUT;
-pub(super) use polls::{Poller, Polls};
+pub(super) use offset_store::OFFSET_TIMEOUT;
+pub(super) use polls::{PollState, Poller};
 pub(super) use queue::AssignedQueue;

@@ -1,4 +1,5 @@
-//! The offsets of a member that broadcasts, in the format of `LocalFileOffsetStore` of RocketMQ 4.9.8.
+//! Stores the offsets of a broadcast consumer in a local file, in the format of `LocalFileOffsetStore` of RocketMQ
+//! 4.9.8.
 //!
 //! Each member on a machine has its own file in the group's folder, and locks it. No path contains the client's address, so that
 //! the offsets remain when the address changes.
@@ -22,11 +23,11 @@ use parking_lot::Mutex;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 
-/// File systems take their times from a clock that may be so far behind.
+/// How far file modification times may lag behind the system clock.
 const FILE_TIME_LAG_MS: i64 = 20;
 
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
+pub(super) struct OffsetEntry {
     pub(super) offset: i64,
     /// The offset was reached no later than this.
     pub(super) written_ms: i64,
@@ -36,17 +37,18 @@ pub(super) struct OffsetFile {
     path: PathBuf,
     lock: File,
     state: Mutex<State>,
-    /// Locked while the file is written. Two writes at the same time could damage it, or leave older offsets in it.
-    writing: Arc<tokio::sync::Mutex<()>>,
+    /// Serialises writes. Concurrent writes could corrupt the file, or leave older offsets in it.
+    write_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct State {
-    entries: BTreeMap<MessageQueue, Entry>,
-    is_changed: bool,
+    entries: BTreeMap<MessageQueue, OffsetEntry>,
+    is_dirty: bool,
 }
 
 impl OffsetFile {
-    /// `starts_at_end`: without offsets, the member would pass all that the queues have now.
+    /// Locks and loads this member's file. `starts_at_end` says that a member without offsets would skip all existing
+    /// messages; such a member may then copy the offsets of the last stopped member.
     pub(super) async fn open(
         folder: PathBuf,
         instance: Option<String>,
@@ -56,21 +58,21 @@ impl OffsetFile {
             "opening the broadcast offsets in {} (see ClientBuilder::offset_dir)",
             folder.display()
         );
-        in_background(what, move || {
-            Self::open_now(&folder, instance.as_deref(), starts_at_end)
+        run_blocking(what, move || {
+            Self::open_blocking(&folder, instance.as_deref(), starts_at_end)
         })
         .await
     }
 
-    fn open_now(
+    fn open_blocking(
         folder: &Path,
         instance: Option<&str>,
         starts_at_end: bool,
     ) -> io::Result<Arc<Self>> {
         std::fs::create_dir_all(folder)?;
         // Members that start together choose their files one after another.
-        let choosing = File::create(folder.join("folder.lock"))?;
-        choosing.lock()?;
+        let folder_lock = File::create(folder.join("folder.lock"))?;
+        folder_lock.lock()?;
         let (shared, inherited) = (folder.join("offsets.json"), folder.join("inherited.json"));
         if exists(&shared) && !shared.with_extension("lock").exists() {
             write_file(&inherited, read_file(&shared)?)?;
@@ -81,7 +83,7 @@ impl OffsetFile {
         } else if inherited.exists() || !starts_at_end {
             inherited
         } else {
-            // It may be a member whose instance name changes with each start.
+            // This may be a restart of a member whose instance name changes with each start.
             last_stopped(folder)?.unwrap_or(inherited)
         };
         let since_1970 = modified(&source).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -93,28 +95,28 @@ impl OffsetFile {
         }
         let entries = offsets
             .into_iter()
-            .map(|(queue, offset)| (queue, Entry { offset, written_ms }))
+            .map(|(queue, offset)| (queue, OffsetEntry { offset, written_ms }))
             .collect();
         let state = Mutex::new(State {
             entries,
-            is_changed: false,
+            is_dirty: false,
         });
         Ok(Arc::new(Self {
             path,
             lock,
             state,
-            writing: Arc::default(),
+            write_lock: Arc::default(),
         }))
     }
 
-    /// Lets the next member have the file, although handles of this one may live on.
+    /// Unlocks the file for the next member, even if handles to this consumer still exist.
     pub(super) fn close(&self) {
         if let Err(error) = self.lock.unlock() {
             tracing::warn!(%error, "{} stays locked until the consumer is dropped", self.path.display());
         }
     }
 
-    pub(super) fn read(&self, queue: &MessageQueue) -> Option<Entry> {
+    pub(super) fn read(&self, queue: &MessageQueue) -> Option<OffsetEntry> {
         self.state.lock().entries.get(queue).copied()
     }
 
@@ -126,23 +128,24 @@ impl OffsetFile {
             .any(|queue| queue.topic == topic)
     }
 
-    /// Returns when the offset is on the disk. Calls at the same time share a write, which goes on if they are cancelled.
+    /// Returns when the offset is on disk. Concurrent calls share one write, which completes even if they are
+    /// cancelled.
     pub(super) async fn write(self: &Arc<Self>, queue: &MessageQueue, offset: i64) -> Result<()> {
         if self.read(queue).is_none_or(|entry| entry.offset != offset) {
             let mut state = self.state.lock();
             state.entries.insert(
                 queue.clone(),
-                Entry {
+                OffsetEntry {
                     offset,
                     written_ms: now_ms(),
                 },
             );
-            state.is_changed = true;
+            state.is_dirty = true;
         }
-        let writing = self.writing.clone().lock_owned().await;
+        let writing = self.write_lock.clone().lock_owned().await;
         let offsets = {
             let mut state = self.state.lock();
-            if !std::mem::take(&mut state.is_changed) {
+            if !std::mem::take(&mut state.is_dirty) {
                 return Ok(());
             }
             state
@@ -152,15 +155,15 @@ impl OffsetFile {
                 .collect()
         };
         let file = self.clone();
-        in_background(format!("writing {}", self.path.display()), move || {
+        run_blocking(format!("writing {}", self.path.display()), move || {
             let _writing = writing;
-            write_file(&file.path, offsets).inspect_err(|_| file.state.lock().is_changed = true)
+            write_file(&file.path, offsets).inspect_err(|_| file.state.lock().is_dirty = true)
         })
         .await
     }
 }
 
-async fn in_background<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     what: String,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -199,7 +202,7 @@ fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
     }
 }
 
-/// Different names give different files, also where the file system ignores case.
+/// Escapes an instance name so that different names give different files, even on a case-insensitive file system.
 fn escaped(name: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
@@ -208,7 +211,8 @@ fn escaped(name: &str) -> String {
     name.bytes().map(escape).collect()
 }
 
-/// The lock is a file of its own, because each write replaces the one with the offsets.
+/// Locks an offset file, or returns `None` if it is in use. A separate lock file is needed because each write replaces
+/// the offset file.
 fn try_lock(path: &Path) -> io::Result<Option<File>> {
     let lock = File::create(path.with_extension("lock"))?;
     match lock.try_lock() {
@@ -240,34 +244,34 @@ fn modified(path: &Path) -> Option<SystemTime> {
 }
 
 fn exists(path: &Path) -> bool {
-    path.exists() || backup(path).exists()
+    path.exists() || backup_path(path).exists()
 }
 
-fn backup(path: &Path) -> PathBuf {
+fn backup_path(path: &Path) -> PathBuf {
     path.with_extension("json.bak")
 }
 
-/// Reads the backup if the file is missing or damaged.
+/// Reads the offsets, from the backup if the file is missing or corrupt.
 fn read_file(path: &Path) -> io::Result<BTreeMap<MessageQueue, i64>> {
-    let mut broken = None;
-    for path in [path.to_owned(), backup(path)] {
+    let mut last_error = None;
+    for path in [path.to_owned(), backup_path(path)] {
         match std::fs::read(&path) {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) => match LocalOffsetTable::from_json(&bytes) {
                 Ok(table) => return Ok(table.offset_table),
-                Err(error) => broken = Some(io::Error::other(error)),
+                Err(error) => last_error = Some(io::Error::other(error)),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => broken = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    match broken {
+    match last_error {
         Some(error) => Err(error),
         None => Ok(BTreeMap::new()),
     }
 }
 
-/// Writes a new file and keeps the old one as backup. The file is complete at every moment.
+/// Replaces the file atomically, and keeps the old content as a backup.
 fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Result<()> {
     use std::io::Write;
     if let Some(dir) = path.parent() {
@@ -278,7 +282,7 @@ fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Res
     file.write_all(&LocalOffsetTable { offset_table }.to_json_pretty(LocalOffsetTable::WIRE))?;
     file.sync_all()?;
     if path.exists() {
-        std::fs::copy(path, backup(path))?;
+        std::fs::copy(path, backup_path(path))?;
     }
     std::fs::rename(&temporary, path)
 }
@@ -292,7 +296,7 @@ mod tests {
     }
 
     fn open(folder: &Path, instance: Option<&str>) -> Arc<OffsetFile> {
-        OffsetFile::open_now(folder, instance, true).unwrap()
+        OffsetFile::open_blocking(folder, instance, true).unwrap()
     }
 
     fn offset_and_close(file: Arc<OffsetFile>) -> Option<i64> {
@@ -330,7 +334,7 @@ mod tests {
         std::fs::write(dir.path().join("offsets.json"), "{").unwrap();
         assert_eq!(offset_and_close(open(dir.path(), None)), Some(7));
         std::fs::write(dir.path().join("offsets.json.bak"), "{").unwrap();
-        assert!(OffsetFile::open_now(dir.path(), None, true).is_err());
+        assert!(OffsetFile::open_blocking(dir.path(), None, true).is_err());
     }
 
     #[tokio::test]
@@ -346,7 +350,7 @@ mod tests {
             file.write(&queue(), 9).await.unwrap();
             running.push(file);
         }
-        let twin = OffsetFile::open_now(dir.path(), Some("a"), true)
+        let twin = OffsetFile::open_blocking(dir.path(), Some("a"), true)
             .err()
             .unwrap();
         assert!(twin.to_string().contains("instance name a"), "{twin}");
@@ -361,7 +365,7 @@ mod tests {
         assert!(beside.read(&queue()).is_none());
         first.close();
         assert_eq!(offset_and_close(open(dir.path(), Some("pod-3"))), Some(4));
-        let from_beginning = OffsetFile::open_now(dir.path(), Some("pod-4"), false);
+        let from_beginning = OffsetFile::open_blocking(dir.path(), Some("pod-4"), false);
         assert_eq!(offset_and_close(from_beginning.unwrap()), None);
     }
 }

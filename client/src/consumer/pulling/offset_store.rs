@@ -12,9 +12,9 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::queue_offsets::store_offset;
 
-/// Time for a request about offsets.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a commit without an answer looks for another master.
+/// Timeout of the requests that read or commit offsets.
+pub(crate) const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often an unanswered commit checks whether the master has changed.
 const MASTER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a commit waits until the broker has stored the offset.
@@ -58,7 +58,8 @@ impl OffsetStore {
         match self {
             Self::Broker { core, group } => {
                 let addr = core.master_or_slave(queue).await?;
-                core.stored_offset(&addr, group, queue, TIMEOUT).await
+                core.stored_offset(&addr, group, queue, OFFSET_TIMEOUT)
+                    .await
             }
             Self::File(file) => Ok(file.read(queue).map(|entry| entry.offset)),
         }
@@ -77,8 +78,8 @@ impl OffsetStore {
                 match kind {
                     CommitKind::Confirmed => tokio::select! {
                         biased;
-                        answer = core.call(&addr, request, TIMEOUT) => answer.map(drop),
-                        error = until_replaced(core, queue, &addr) => Err(error),
+                        answer = core.call(&addr, request, OFFSET_TIMEOUT) => answer.map(drop),
+                        error = wait_for_new_master(core, queue, &addr) => Err(error),
                     },
                     CommitKind::Oneway => Ok(core.remoting.oneway(&addr, request).await?),
                 }
@@ -89,8 +90,8 @@ impl OffsetStore {
 }
 
 /// Returns when the route names another master than `addr`. A master that hangs would otherwise hold up the queue's next commit.
-async fn until_replaced(core: &Core, queue: &MessageQueue, addr: &str) -> Error {
-    let begun = tokio::time::Instant::now();
+async fn wait_for_new_master(core: &Core, queue: &MessageQueue, addr: &str) -> Error {
+    let started = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(MASTER_CHECK_INTERVAL).await;
         core.doubt_route(&queue.topic).await;
@@ -103,7 +104,7 @@ async fn until_replaced(core: &Core, queue: &MessageQueue, addr: &str) -> Error 
                 what: format!(
                     "{addr} did not confirm the offset of {queue} before {master} became master"
                 ),
-                after: begun.elapsed(),
+                after: started.elapsed(),
             };
         }
     }

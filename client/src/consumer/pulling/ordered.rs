@@ -20,18 +20,19 @@ use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 use crate::process_queue::ProcessQueue;
 
-/// Consumes a queue until it drains. A handler that is running then continues.
-pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
+/// Consumes a queue until it starts to drain for a rebalance, seek or stop. A handler call in progress is not
+/// interrupted.
+pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let Membership {
         settings,
         stats,
         health,
         ..
     } = &*queue.membership;
-    let mut stalled = None;
+    let mut stall_indicator = None;
     while let Some(Some(permit)) = queue
         .draining
-        .run_until_cancelled(wait_for_turn(&queue, &handler))
+        .run_until_cancelled(wait_until_ready(&queue, &handler))
         .await
     {
         let Some(mut delivery) = queue.take(1).pop() else {
@@ -49,7 +50,7 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             _ => stats.record_failure(&queue.queue.topic, handled.elapsed),
         }
         if outcome == Outcome::Done || give_up(&queue.membership, &delivery, outcome).await {
-            stalled = None;
+            stall_indicator = None;
             queue.finish([offset]);
             continue;
         }
@@ -61,8 +62,8 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
                 delivery.last_error().unwrap_or("it gave no reason")
             );
             let queue = (*queue.queue).clone();
-            let indicator =
-                stalled.get_or_insert_with(|| health.indicator(ConsumerPart::Queue(queue.clone())));
+            let indicator = stall_indicator
+                .get_or_insert_with(|| health.indicator(ConsumerPart::Queue(queue.clone())));
             indicator.report_failure(&Error::Stalled {
                 queue,
                 offset,
@@ -78,8 +79,11 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     }
 }
 
-/// Waits until there is a message, a handler may run, and the lock is certain. `None` if the lock is lost.
-async fn wait_for_turn(queue: &AssignedQueue, handler: &Handler) -> Option<OwnedSemaphorePermit> {
+/// Waits for a message, a handler permit and a valid lock on the queue. `None` if the lock is lost.
+async fn wait_until_ready(
+    queue: &AssignedQueue,
+    handler: &Handler,
+) -> Option<OwnedSemaphorePermit> {
     while queue.read(ProcessQueue::waiting) == 0 {
         queue.arrived.notified().await;
     }
@@ -95,7 +99,8 @@ async fn wait_for_turn(queue: &AssignedQueue, handler: &Handler) -> Option<Owned
     }
 }
 
-/// Makes a message a dead letter if it is rejected or has failed too often. Returns whether the queue may pass it.
+/// Makes a message a dead letter if it is rejected or has failed too often. Returns whether the queue may move past the
+/// message.
 async fn give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome) -> bool {
     let is_rejected = outcome == Outcome::Reject;
     if membership.settings.broadcast {
@@ -107,16 +112,16 @@ async fn give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome)
         }
         return is_rejected;
     }
-    let is_last = membership
+    let is_last_attempt = membership
         .settings
         .max_retries
         .is_some_and(|max| delivery.attempts() >= max);
-    if !is_rejected && !is_last {
+    if !is_rejected && !is_last_attempt {
         return false;
     }
-    let buried = SendBack::of(membership).bury(delivery).await;
-    if let Err(error) = &buried {
+    let result = SendBack::of(membership).dead_letter(delivery).await;
+    if let Err(error) = &result {
         tracing::warn!(id = delivery.id(), %error, "a message cannot be put into the dead-letter topic");
     }
-    buried.is_ok()
+    result.is_ok()
 }

@@ -1,7 +1,8 @@
-//! The life of a queue in this consumer: lock it, read its offset, consume it, drain it, commit, unlock it. A rebalance and a stop
-//! end it in the same way.
+//! The task that manages one assigned queue: it locks the queue, reads its offset, consumes it, drains it (waits for
+//! the messages in progress), commits, and unlocks it. A rebalance and a stop end the task in the same way, by revoking
+//! the queue's slot.
 //!
-//! The next owner reads the offset only when it has the lock, so it gets no consumed message again.
+//! The next owner reads the offset only after it has the lock, so it does not get consumed messages again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,118 +13,120 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::commit::{commit, end_commits, keep_committed};
+use super::commit::{commit, finalize_commits, keep_committed};
 use super::continuity::Continuity;
-use super::fetch::{Fetcher, Fetching};
-use super::lease::{HANDOVER, Holder, Lease, LockState};
-use super::locks::Locks;
+use super::fetch::{Fetcher, SharedFetchState};
+use super::lease::{HANDOVER_TIME, Lease, LockHolder, LockState};
+use super::locks::QueueLocks;
 use super::offset_store::{CommitKind, OffsetStore};
 use super::queue::{AssignedQueue, Phase};
-use super::slot::Slot;
+use super::slot::QueueSlot;
 use super::stall::report_stalls;
-use super::start::{Start, Starts};
+use super::start::{StartOffset, StartOffsets};
 use super::{concurrent, ordered};
 use crate::consumer::handler::{CANCEL_TIMEOUT, Handler};
 use crate::consumer::membership::Membership;
 use crate::error::Error;
 
-/// When to ask again for an offset.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// Pause after a failed lookup of the start offset.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// What the tasks of all queues share.
-pub(super) struct Owner {
+/// Runs the queue tasks of a consumer, and holds the state that they share.
+pub(super) struct QueueRunner {
     pub(super) membership: Arc<Membership>,
     /// `None` if the application polls.
     pub(super) handler: Option<Arc<Handler>>,
     pub(super) store: OffsetStore,
-    pub(super) starts: Starts,
+    pub(super) start_offsets: StartOffsets,
     /// `None` if the consumer does not share queues with its group.
-    pub(super) locks: Option<Locks>,
-    pub(super) fetching: Arc<Fetching>,
-    /// Cancelled when the application gets its handle. Nothing is pulled before.
+    pub(super) locks: Option<QueueLocks>,
+    pub(super) fetch_state: Arc<SharedFetchState>,
+    /// A latch that is cancelled when the consumer's start completes. Nothing is pulled before that.
     pub(super) started: CancellationToken,
-    /// Notified when a queue was taken or given up.
+    /// Notified when a queue was acquired or released.
     pub(super) changed: Notify,
-    pub(super) stages: Stages,
+    pub(super) stages: StageTrackers,
 }
 
-/// Each counts the queues that have not passed a stage yet, so that one can wait for all of them.
-pub(super) struct Stages {
-    /// The first attempt to take the queue.
-    pub(super) taking: TaskTracker,
+/// One tracker for each stage of a queue's lifecycle. It counts the queues that have not completed the stage, so that
+/// the consumer can wait for all of them.
+pub(super) struct StageTrackers {
+    /// The first attempt to acquire the queue.
+    pub(super) acquiring: TaskTracker,
     pub(super) draining: TaskTracker,
     pub(super) handing_over: TaskTracker,
 }
 
-/// The stages that one queue has not passed yet.
-pub(super) struct Progress {
-    taking: Option<TaskTrackerToken>,
+/// One queue's tokens in the `StageTrackers`. Setting a token to `None` completes that stage.
+pub(super) struct StageTokens {
+    acquiring: Option<TaskTrackerToken>,
     draining: Option<TaskTrackerToken>,
     handing_over: Option<TaskTrackerToken>,
 }
 
-impl Stages {
+impl StageTrackers {
     pub(super) fn new() -> Self {
-        // Only a closed tracker ends a wait. It still counts.
+        // `TaskTracker::wait` returns only if the tracker is closed. A closed tracker still counts new tokens.
         let closed = || {
             let tracker = TaskTracker::new();
             tracker.close();
             tracker
         };
         Self {
-            taking: closed(),
+            acquiring: closed(),
             draining: closed(),
             handing_over: closed(),
         }
     }
 
-    pub(super) fn begin(&self) -> Progress {
-        Progress {
-            taking: Some(self.taking.token()),
+    pub(super) fn begin(&self) -> StageTokens {
+        StageTokens {
+            acquiring: Some(self.acquiring.token()),
             draining: Some(self.draining.token()),
             handing_over: Some(self.handing_over.token()),
         }
     }
 }
 
-enum End {
+enum EndReason {
     Drained,
     LockLost,
 }
 
-impl Owner {
+impl QueueRunner {
     /// Returns when the slot is revoked or the lock is lost, and no handler runs any more.
-    pub(super) async fn own(&self, slot: &Arc<Slot>, mut progress: Progress) {
+    pub(super) async fn run_queue(&self, slot: &Arc<QueueSlot>, mut tokens: StageTokens) {
         let claim = self.locks.as_ref().map(|locks| locks.claim(&slot.queue));
         let lease = claim.as_ref().map(|claim| claim.lease.clone());
-        let taking = Box::pin(self.take(slot, lease, &mut progress));
-        if let Some(queue) = slot.revoked.run_until_cancelled(taking).await {
-            self.consume_and_commit(slot, queue, &mut progress).await;
+        let acquiring = Box::pin(self.acquire(slot, lease, &mut tokens));
+        if let Some(queue) = slot.revoked.run_until_cancelled(acquiring).await {
+            self.consume_and_commit(slot, queue, &mut tokens).await;
         }
-        progress.taking = None;
-        progress.draining = None;
+        tokens.acquiring = None;
+        tokens.draining = None;
         if let Some(claim) = claim {
             claim.release().await;
         }
     }
 
-    async fn take(
+    /// Waits for the queue's lock, and determines the start offset.
+    async fn acquire(
         &self,
-        slot: &Slot,
+        slot: &QueueSlot,
         lease: Option<Lease>,
-        progress: &mut Progress,
+        tokens: &mut StageTokens,
     ) -> Arc<AssignedQueue> {
         let core = &self.membership.core;
         if let Some(lease) = &lease {
-            self.wait_for_lock(slot, lease.clone(), progress).await;
+            self.wait_for_lock(slot, lease.clone(), tokens).await;
         }
         let start = loop {
-            match self.starts.find(&slot.queue).await {
+            match self.start_offsets.find(&slot.queue).await {
                 Ok(start) => break start,
                 Err(error) => slot.indicator.report_failure(&error),
             }
-            progress.taking = None;
-            tokio::join!(core.doubt_route(&slot.queue.topic), sleep(TRY_AGAIN));
+            tokens.acquiring = None;
+            tokio::join!(core.doubt_route(&slot.queue.topic), sleep(RETRY_BACKOFF));
         };
         let in_file = match &self.store {
             OffsetStore::File(file) => file.read(&slot.queue),
@@ -136,11 +139,11 @@ impl Owner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// A concurrent consumer goes on without the lock if the broker grants none, as a slave does. It also does so after the time of
-    /// a drain if the broker does not say whether the holder has crashed.
-    async fn wait_for_lock(&self, slot: &Slot, mut lease: Lease, progress: &mut Progress) {
+    /// Waits for the queue's lock. A concurrent consumer proceeds without it in two cases: the broker grants no locks,
+    /// as a slave does; or the drain time has passed and the broker does not say whether the holder is alive.
+    async fn wait_for_lock(&self, slot: &QueueSlot, mut lease: Lease, tokens: &mut StageTokens) {
         let Membership { core, settings, .. } = &*self.membership;
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let locked = || Error::QueueLocked {
                 queue: (*slot.queue).clone(),
@@ -148,21 +151,24 @@ impl Owner {
             let (error, max_wait) = match lease.next_state().await {
                 LockState::Held { .. } | LockState::Lost => return,
                 LockState::Requested => continue,
-                LockState::Refused(Holder::Member) => (locked(), Duration::MAX),
-                LockState::Refused(Holder::Unknown) => (
+                LockState::Refused(LockHolder::Member) => (locked(), Duration::MAX),
+                LockState::Refused(LockHolder::Unknown) => (
                     locked(),
-                    settings.drain().max(TRY_AGAIN).saturating_add(HANDOVER),
+                    settings
+                        .drain()
+                        .max(RETRY_BACKOFF)
+                        .saturating_add(HANDOVER_TIME),
                 ),
-                // A master that does not answer would not name the offset either.
+                // Keep waiting: a master that does not answer would not return the offset either.
                 LockState::Unavailable(error @ Error::Call(_)) => (error, Duration::MAX),
-                LockState::Unavailable(error) => (error, HANDOVER),
+                LockState::Unavailable(error) => (error, HANDOVER_TIME),
             };
             let is_locked = matches!(error, Error::QueueLocked { .. });
-            if !is_locked || begun.elapsed() >= HANDOVER {
+            if !is_locked || started.elapsed() >= HANDOVER_TIME {
                 slot.indicator.report_failure(&error);
             }
-            progress.taking = None;
-            if !settings.is_ordered && begun.elapsed() >= max_wait {
+            tokens.acquiring = None;
+            if !settings.is_ordered && started.elapsed() >= max_wait {
                 return;
             }
             if !is_locked {
@@ -173,8 +179,8 @@ impl Owner {
 
     fn open(
         &self,
-        slot: &Slot,
-        start: Start,
+        slot: &QueueSlot,
+        start: StartOffset,
         continuity: Continuity,
         lease: Option<Lease>,
     ) -> Arc<AssignedQueue> {
@@ -190,9 +196,9 @@ impl Owner {
 
     async fn consume_and_commit(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<QueueSlot>,
         mut queue: Arc<AssignedQueue>,
-        progress: &mut Progress,
+        tokens: &mut StageTokens,
     ) {
         let mut first_commit = CommitKind::Oneway;
         let mut start_before_any_seek = Some(queue.committable());
@@ -200,50 +206,55 @@ impl Owner {
             // If this fails, the regular commits try again.
             _ = commit(&self.store, &queue, first_commit).await;
             slot.owned.send_replace(Some(queue.clone()));
-            progress.taking = None;
+            tokens.acquiring = None;
             self.changed.notify_one();
             let end = self.consume(slot, &queue).await;
-            let (End::Drained, Phase::MovesTo(offset)) = (&end, queue.close()) else {
+            let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
-            end_commits(&queue, Ok(())).await;
+            finalize_commits(&queue, Ok(())).await;
             // Handlers that block their threads must not overlap with those of the new offset.
             slot.revoked.run_until_cancelled(queue.tasks.wait()).await;
             let continuity = Continuity::from_now(&self.membership.core, &slot.queue, offset);
-            let moved = self.open(slot, Start::Chosen(offset), continuity, queue.lease.clone());
+            let moved = self.open(
+                slot,
+                StartOffset::Chosen(offset),
+                continuity,
+                queue.lease.clone(),
+            );
             moved.tasks.spawn(async move { queue.tasks.wait().await });
             queue = moved;
             first_commit = CommitKind::Confirmed;
             start_before_any_seek = None;
         };
-        progress.draining = None;
+        tokens.draining = None;
         let committed = match end {
-            End::Drained => commit(&self.store, &queue, CommitKind::Confirmed)
+            EndReason::Drained => commit(&self.store, &queue, CommitKind::Confirmed)
                 .await
                 .map(drop),
-            End::LockLost => Err(queue.not_owner()),
+            EndReason::LockLost => Err(queue.not_owner_error()),
         };
-        // Nothing comes again from a queue of which nothing was consumed.
+        // If nothing was consumed, a failed commit causes no redelivery, so it is not reported.
         let is_untouched = start_before_any_seek == Some(queue.committable());
-        end_commits(&queue, if is_untouched { Ok(()) } else { committed }).await;
+        finalize_commits(&queue, if is_untouched { Ok(()) } else { committed }).await;
         slot.owned.send_replace(None);
         self.changed.notify_one();
         if !queue.tasks.is_empty() {
             tracing::warn!(queue = %slot.queue, "a handler blocks its thread and cannot be cancelled; the queue stays locked until it ends");
-            progress.handing_over = None;
+            tokens.handing_over = None;
             queue.tasks.wait().await;
         }
     }
 
-    /// Runs the tasks of a queue, and ends them.
-    async fn consume(&self, slot: &Arc<Slot>, queue: &Arc<AssignedQueue>) -> End {
+    /// Runs the queue's fetch and handler tasks until it is drained or its lock is lost, and then cancels them.
+    async fn consume(&self, slot: &Arc<QueueSlot>, queue: &Arc<AssignedQueue>) -> EndReason {
         let Membership {
             group, settings, ..
         } = &*self.membership;
         let lock_lost = async {
             match &queue.lease {
-                Some(lease) if settings.is_ordered => lease.expired().await,
-                Some(lease) => lease.lost().await,
+                Some(lease) if settings.is_ordered => lease.wait_until_expired().await,
+                Some(lease) => lease.wait_until_lost().await,
                 None => std::future::pending().await,
             }
         };
@@ -260,7 +271,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = self.drain(queue) => {}
-                () = self.drain_timeout(slot) => if queue.has_handed_out() {
+                () = self.drain_timeout(slot) => if queue.has_in_flight() {
                     let time = self.membership.settings.drain();
                     tracing::warn!(queue = %slot.queue, group, "messages are still being processed after the drain time of {time:?}; they are delivered again");
                 }
@@ -271,9 +282,9 @@ impl Owner {
             biased;
             () = lock_lost => {
                 tracing::warn!(queue = %slot.queue, group, "the lock of the queue is lost; its handlers are cancelled");
-                End::LockLost
+                EndReason::LockLost
             }
-            () = drained => End::Drained,
+            () = drained => EndReason::Drained,
             () = report_stalls(queue, self.handler.is_none()) => unreachable!("it never returns"),
             () = keep_committed(&self.store, queue) => unreachable!("it never returns"),
         };
@@ -283,9 +294,9 @@ impl Owner {
         end
     }
 
-    fn spawn_tasks(&self, slot: &Arc<Slot>, queue: &Arc<AssignedQueue>) {
+    fn spawn_tasks(&self, slot: &Arc<QueueSlot>, queue: &Arc<AssignedQueue>) {
         let fetcher = Fetcher::new(
-            self.fetching.clone(),
+            self.fetch_state.clone(),
             slot.clone(),
             queue.clone(),
             self.handler.is_none(),
@@ -293,7 +304,7 @@ impl Owner {
         queue.spawn_until_draining(fetcher.run());
         match self.handler.clone() {
             Some(handler) if self.membership.settings.is_ordered => {
-                queue.spawn(ordered::work(queue.clone(), handler))
+                queue.spawn(ordered::consume_in_order(queue.clone(), handler))
             }
             Some(handler) => {
                 queue.spawn_until_draining(concurrent::dispatch(queue.clone(), handler))
@@ -302,8 +313,8 @@ impl Owner {
         }
     }
 
-    /// Returns when a drain may take no longer.
-    async fn drain_timeout(&self, slot: &Slot) {
+    /// Returns when the time allowed for a drain is over.
+    async fn drain_timeout(&self, slot: &QueueSlot) {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
@@ -316,12 +327,12 @@ impl Owner {
         sleep(settings.drain()).await;
     }
 
-    /// Waits until the application has finished the messages that it has. It does not wait for polled ones at a seek or a stop: the
-    /// task that has them is usually the one that asks for that.
+    /// Waits until the application has finished the messages that it holds. A seek or a stop does not wait for polled
+    /// messages, because the task that holds them is usually the one that called `seek` or `stop`.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {
-            while queue.phase() == Phase::Open && queue.has_handed_out() {
+            while queue.phase() == Phase::Open && queue.has_in_flight() {
                 queue.freed.notified().await;
             }
         };

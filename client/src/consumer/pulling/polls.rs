@@ -1,4 +1,5 @@
-//! Hands messages to an application that asks for them, and remembers which clone of the consumer has which.
+//! Implements `PullConsumer::poll`. Each clone of the consumer has a `Poller`, and the polled messages are tracked for
+//! each clone, so that a clone commits only its own messages and those of a dropped clone can be redelivered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,32 +12,33 @@ use super::assignment::{Assignment, Batch};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-pub(in crate::consumer) struct Polls {
+pub(in crate::consumer) struct PollState {
     pub(in crate::consumer) assignment: Arc<Assignment>,
     next_id: AtomicU64,
-    /// By the id of each poller that has polled: what it has got and not marked as consumed.
+    /// By poller id: the batches that were polled and are not marked as consumed yet.
     unfinished: Mutex<BTreeMap<u64, Vec<Batch>>>,
-    left_behind: Mutex<Option<LeftBehind>>,
+    orphaned: Mutex<Option<OrphanedBatches>>,
 }
 
-/// The messages of the only clone that polled, which the application has kept longer than that clone. This is a program that makes
-/// a new clone for each call, so the next new clone continues the dropped one.
-struct LeftBehind {
+/// The batches of a dropped clone that was the only poller, if the application still holds the messages. This indicates
+/// a program that clones the consumer for each call, so the next new clone adopts the batches.
+struct OrphanedBatches {
     batches: Vec<Batch>,
+    /// Pollers with this id or a higher one were created after the drop.
     first_new_id: u64,
 }
 
-impl Polls {
+impl PollState {
     pub(in crate::consumer) fn new(assignment: Arc<Assignment>) -> Arc<Self> {
         Arc::new(Self {
             assignment,
             next_id: AtomicU64::new(0),
             unfinished: Mutex::default(),
-            left_behind: Mutex::default(),
+            orphaned: Mutex::default(),
         })
     }
 
-    fn deliver_again(&self, batches: Vec<Batch>) {
+    fn redeliver(&self, batches: Vec<Batch>) {
         tracing::warn!(
             group = self.assignment.membership().group,
             "a clone of the consumer was dropped before its next poll or commit, so its messages are delivered again; keep one clone for each worker"
@@ -64,27 +66,27 @@ impl Polls {
     }
 }
 
-/// One clone of a polled consumer. A further clone starts without messages.
+/// The polling identity of one `PullConsumer` clone. A new clone starts without messages.
 pub(in crate::consumer) struct Poller {
-    pub(in crate::consumer) polls: Arc<Polls>,
+    pub(in crate::consumer) polls: Arc<PollState>,
     id: u64,
 }
 
 impl Poller {
-    pub(in crate::consumer) fn new(polls: Arc<Polls>) -> Self {
+    pub(in crate::consumer) fn new(polls: Arc<PollState>) -> Self {
         Self {
             id: polls.next_id.fetch_add(1, Ordering::Relaxed),
             polls,
         }
     }
 
-    /// To be called before each poll, and before its automatic commit.
+    /// Adopts or redelivers any orphaned batches. Call this before each poll and its automatic commit.
     pub(in crate::consumer) fn begin_poll(&self) {
         let mut unfinished = self.polls.unfinished.lock();
-        let own = unfinished.entry(self.id).or_default();
-        match self.polls.left_behind.lock().take() {
-            Some(left) if self.id >= left.first_new_id => own.extend(left.batches),
-            Some(left) => self.polls.deliver_again(left.batches),
+        let own_batches = unfinished.entry(self.id).or_default();
+        match self.polls.orphaned.lock().take() {
+            Some(orphans) if self.id >= orphans.first_new_id => own_batches.extend(orphans.batches),
+            Some(orphans) => self.polls.redeliver(orphans.batches),
             None => {}
         }
     }
@@ -108,7 +110,7 @@ impl Poller {
         Ok(messages)
     }
 
-    /// Marks what this poller has got as consumed.
+    /// Marks this poller's messages as consumed.
     pub(in crate::consumer) fn finish_own(&self) {
         let batches = self
             .polls
@@ -119,13 +121,14 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// As [`Self::finish_own`]. A clone that has never polled can only mean the others, and acts for up to `max_others` of them.
+    /// As [`Self::finish_own`]. If this clone has never polled, finishes the messages of all other pollers instead,
+    /// provided that there are at most `max_others` pollers.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
         if !unfinished.contains_key(&self.id) && unfinished.len() <= max_others {
-            if let Some(left) = self.polls.left_behind.lock().take() {
-                left.batches.into_iter().for_each(finish);
+            if let Some(orphans) = self.polls.orphaned.lock().take() {
+                orphans.batches.into_iter().for_each(finish);
             }
             unfinished
                 .values_mut()
@@ -161,13 +164,13 @@ impl Drop for Poller {
             && last.messages.iter().all(Delivery::has_clone)
         {
             let first_new_id = polls.next_id.load(Ordering::Relaxed);
-            *polls.left_behind.lock() = Some(LeftBehind {
+            *polls.orphaned.lock() = Some(OrphanedBatches {
                 batches,
                 first_new_id,
             });
         } else {
-            // Its task may have failed or been cancelled.
-            polls.deliver_again(batches);
+            // The clone's task may have failed or been cancelled, so the messages may be unprocessed.
+            polls.redeliver(batches);
         }
     }
 }

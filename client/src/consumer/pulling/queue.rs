@@ -1,4 +1,5 @@
-//! A queue while this consumer owns it: the messages between their pull and their commit. A seek replaces it with a new one.
+//! `AssignedQueue`: the state of a queue while this consumer owns it, chiefly the buffer of messages between pull and
+//! commit. A seek replaces the whole `AssignedQueue`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -12,7 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::continuity::Continuity;
 use super::lease::Lease;
-use super::start::Start;
+use super::start::StartOffset;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::consumer::budget::MemoryCharge;
@@ -24,9 +25,9 @@ use crate::process_queue::ProcessQueue;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Open,
-    /// The queue continues at this offset. What was pulled so far no longer counts.
-    MovesTo(i64),
-    /// Its last offset is fixed.
+    /// A seek to this offset is pending. The messages pulled so far are discarded.
+    SeekingTo(i64),
+    /// The final offset is fixed. A message that is finished later is reported as a lost commit, once.
     Closed {
         has_reported_loss: bool,
     },
@@ -35,10 +36,11 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     messages: ProcessQueue<Delivery>,
+    /// The buffered bytes, counted against the consumer's memory budget.
     charge: MemoryCharge,
 }
 
-/// What the offset store was last told.
+/// The last commit sent to the offset store.
 pub(super) struct LastCommit {
     pub(super) offset: Option<i64>,
     pub(super) at: Instant,
@@ -52,6 +54,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(in crate::consumer) queue: Arc<MessageQueue>,
     /// `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
+    /// Detects that the broker has lost messages and reused their offsets.
     pub(super) continuity: Continuity,
     state: Mutex<State>,
     /// Locked during a commit, so that an older offset never follows a newer one.
@@ -73,12 +76,12 @@ impl AssignedQueue {
     pub(super) fn new(
         membership: Arc<Membership>,
         queue: Arc<MessageQueue>,
-        start: Start,
+        start: StartOffset,
         continuity: Continuity,
         lease: Option<Lease>,
         draining: CancellationToken,
     ) -> Arc<Self> {
-        let is_stored = matches!(start, Start::Stored(_));
+        let is_stored = matches!(start, StartOffset::Stored(_));
         let last_commit = LastCommit {
             offset: is_stored.then_some(start.offset()),
             at: Instant::now(),
@@ -135,7 +138,7 @@ impl AssignedQueue {
     }
 
     /// Whether the application has messages that it has not finished.
-    pub(super) fn has_handed_out(&self) -> bool {
+    pub(super) fn has_in_flight(&self) -> bool {
         self.read(|messages| messages.len() > messages.waiting())
     }
 
@@ -147,10 +150,10 @@ impl AssignedQueue {
         }
         if let Some(last) = messages.last() {
             self.continuity
-                .pulled_message(last.queue_offset(), last.stored_ms());
+                .record_pulled(last.queue_offset(), last.stored_ms());
             self.arrived.notify_one();
         }
-        self.continuity.passed_to(next);
+        self.continuity.advance_to(next);
         let sized = messages
             .into_iter()
             .map(|message| (message.queue_offset(), message.body().len(), message));
@@ -161,7 +164,7 @@ impl AssignedQueue {
     /// Hands out up to `max` messages.
     pub(super) fn take(&self, max: usize) -> Vec<Delivery> {
         let mut state = self.state.lock();
-        // Checked under the lock, so that the drain knows all that was handed out.
+        // Checked under the lock, so that the drain sees every message that was handed out.
         if state.messages.waiting() == 0 || self.draining.is_cancelled() {
             return Vec::new();
         }
@@ -173,7 +176,7 @@ impl AssignedQueue {
             .collect()
     }
 
-    /// These messages are the next to be handed out.
+    /// Returns messages to the buffer, to be handed out next.
     pub(super) fn put_back(&self, messages: Vec<Delivery>) {
         let messages = messages
             .into_iter()
@@ -205,39 +208,40 @@ impl AssignedQueue {
                     self.membership.health.report_lost_commit(
                         &self.queue,
                         last + 1,
-                        self.not_owner(),
+                        self.not_owner_error(),
                     );
                 }
             }
-            Phase::Closed { .. } | Phase::MovesTo(_) => {}
+            Phase::Closed { .. } | Phase::SeekingTo(_) => {}
         }
     }
 
-    pub(super) fn not_owner(&self) -> Error {
+    pub(super) fn not_owner_error(&self) -> Error {
         Error::NotOwner {
             queue: (*self.queue).clone(),
         }
     }
 
-    /// Asks the owner's task to continue at another offset. Returns false if it is too late for that.
-    pub(super) fn move_to(&self, offset: i64) -> bool {
+    /// Asks the queue's task to continue at `offset`. Returns false if the queue is closed or already seeking.
+    pub(super) fn request_seek(&self, offset: i64) -> bool {
         let mut state = self.state.lock();
         let is_open = state.phase == Phase::Open;
         if is_open {
-            state.phase = Phase::MovesTo(offset);
+            state.phase = Phase::SeekingTo(offset);
             self.draining.cancel();
         }
         is_open
     }
 
-    /// Continues at an offset that the broker's messages call for. `first` is the offset of its oldest message.
-    pub(super) fn correct_offset(&self, to: i64, first: i64) {
+    /// Moves to offset `to` because the broker's queue has changed. `min_offset` is that of the broker's oldest
+    /// message.
+    pub(super) fn correct_offset(&self, to: i64, min_offset: i64) {
         let Membership { group, health, .. } = &*self.membership;
         let from = self.read(ProcessQueue::next);
-        if to > from && to <= first {
+        if to > from && to <= min_offset {
             // The broker has deleted old messages. Those that were pulled before are still consumed.
             self.put(Vec::new(), to);
-        } else if !self.move_to(if to > from {
+        } else if !self.request_seek(if to > from {
             to
         } else {
             to.min(self.committable())
@@ -252,8 +256,9 @@ impl AssignedQueue {
         });
     }
 
-    /// Whether the offsets of this queue hold at this master. If not, the queue goes back.
-    pub(super) async fn continues_at(&self, master: &str) -> Result<bool> {
+    /// Whether the master's queue still matches what was read. If it has diverged, rewinds to that point and returns
+    /// false.
+    pub(super) async fn verify_continuity(&self, master: &str) -> Result<bool> {
         let Membership { core, group, .. } = &*self.membership;
         let differs_from = self
             .continuity
@@ -264,7 +269,7 @@ impl AssignedQueue {
             .is_none())
     }
 
-    /// Fixes the last offset, and frees the messages. Returns the phase in which the queue ends.
+    /// Freezes the committable offset, and frees the messages. Returns the final phase.
     pub(super) fn close(&self) -> Phase {
         let mut state = self.state.lock();
         if state.phase == Phase::Open {

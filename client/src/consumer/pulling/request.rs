@@ -1,4 +1,5 @@
-//! Sends one pull, to a broker or to one of its filter servers (`PullAPIWrapper` of RocketMQ 4.9.8).
+//! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8). If the subscription has a WebAssembly filter, the pull
+//! goes to a filter server, which runs the filter beside the broker. Otherwise it goes to the master or a slave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,8 @@ use crate::route::{Route, address_to_read};
 /// Part of the remark with which a filter server asks for the filter.
 const UPLOAD_FIRST: &str = "upload first";
 
-pub(super) enum Pulled {
-    /// Perhaps none.
+pub(super) enum PullOutcome {
+    /// The answer's header and its encoded records, which may be empty.
     Records(PullMessageResponse, Bytes),
     /// The offset does not exist, perhaps because its messages were deleted.
     OffsetMoved(PullMessageResponse),
@@ -38,14 +39,15 @@ pub(super) struct Pull<'a> {
     pub(super) queue: &'a AssignedQueue,
     /// Assigned queues without a subscription get all messages.
     pub(super) subscription: Option<&'a Arc<Subscription>>,
-    /// The member of the broker set that the last answer suggested.
+    /// The id of the master or slave that the last answer suggested pulling from.
     pub(super) broker_id: i64,
+    /// Whether the application polls for messages, instead of having a handler.
     pub(super) is_polled: bool,
     pub(super) indicator: &'a HealthIndicator,
     pub(super) filter_servers: &'a FilterServers,
 }
 
-struct Broker<'r> {
+struct PullTarget<'r> {
     addr: &'r str,
     is_slave: bool,
 }
@@ -64,51 +66,54 @@ impl Pull<'_> {
             .is_some_and(|subscription| subscription.is_class_filter())
     }
 
-    /// The server may hold the pull until there are messages.
-    pub(super) async fn send(&self) -> Result<Pulled> {
+    /// Sends the pull as a long poll.
+    pub(super) async fn send(&self) -> Result<PullOutcome> {
         let core = &self.membership().core;
         let route = core.route(self.topic()).await?;
         let broker = self
-            .broker_in(&route)
+            .choose_broker(&route)
             .ok_or_else(|| Error::broker_not_found(&self.queue.queue.broker_name))?;
-        if !broker.is_slave && !self.queue.continues_at(broker.addr).await? {
-            return Ok(Pulled::TryAgain);
+        if !broker.is_slave && !self.queue.verify_continuity(broker.addr).await? {
+            return Ok(PullOutcome::TryAgain);
         }
         let request = self.request(&broker);
-        let has_other = |route: &Route| {
-            self.broker_in(route)
-                .is_some_and(|now| now.addr != broker.addr)
+        let has_alternative = |route: &Route| {
+            self.choose_broker(route)
+                .is_some_and(|current| current.addr != broker.addr)
         };
         let pulled = if self.has_uploaded_filter() {
-            // The broker may hang behind a filter server that answers. Its own answers do not show that the pull is held.
+            // Monitor the broker too, since it may hang while its filter server answers. The hold time is zero so that
+            // a successful probe of the broker does not count as an accepted pull.
             let at_broker = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
             };
-            let abandoned = self
+            let failover = self
                 .membership()
                 .liveness
-                .wait_for_failover(at_broker, || self.route_has(has_other));
+                .wait_for_failover(at_broker, || self.route_matches(has_alternative));
             tokio::select! {
                 biased;
                 pulled = Box::pin(self.through_filter_server(&route, broker.addr, request)) => pulled?,
-                () = abandoned => Pulled::TryAgain,
+                () = failover => PullOutcome::TryAgain,
             }
         } else {
-            self.call(broker.addr, request, has_other).await?
+            self.call(broker.addr, request, has_alternative).await?
         };
         match (
             self.subscription,
             self.membership().subscription(self.topic()),
         ) {
-            // The messages have passed only the old filter.
-            (Some(before), Some(now)) if !Arc::ptr_eq(before, &now) => Ok(Pulled::TryAgain),
+            // The subscription changed during the pull, and the messages have passed only the old filter.
+            (Some(before), Some(current)) if !Arc::ptr_eq(before, &current) => {
+                Ok(PullOutcome::TryAgain)
+            }
             _ => Ok(pulled),
         }
     }
 
     /// The suggested member of the queue's broker set, or another one if it hangs.
-    fn broker_in<'r>(&self, route: &'r Route) -> Option<Broker<'r>> {
+    fn choose_broker<'r>(&self, route: &'r Route) -> Option<PullTarget<'r>> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
         let (addr, is_slave) = address_to_read(addrs, self.broker_id)?;
@@ -117,22 +122,23 @@ impl Pull<'_> {
                 .iter()
                 .find(|(_, addr)| !liveness.is_unresponsive(addr))
         {
-            return Some(Broker {
+            return Some(PullTarget {
                 addr,
                 is_slave: *id != 0,
             });
         }
-        Some(Broker { addr, is_slave })
+        Some(PullTarget { addr, is_slave })
     }
 
-    fn request(&self, broker: &Broker<'_>) -> Command {
+    fn request(&self, broker: &PullTarget<'_>) -> Command {
         let Membership {
             group, settings, ..
         } = self.membership();
         let subscription = self.subscription.map(Arc::as_ref);
         let class_filter = self.has_uploaded_filter();
         let committable = self.queue.committable();
-        // A filter server might forward the offset after a later one that was sent directly.
+        // Never piggyback a commit through a filter server: it might arrive after a newer commit that was sent
+        // directly.
         let commit = !self.is_polled
             && !broker.is_slave
             && !class_filter
@@ -156,7 +162,7 @@ impl Pull<'_> {
             bname: Some(&self.queue.queue.broker_name),
         };
         let request = Command::request_with(request::PULL_MESSAGE, &header);
-        // Members that broadcast may have different filters. That of another member would drop this one's messages.
+        // Broadcast members may have different filters, so the server must apply this member's own.
         match class_filter && settings.broadcast {
             true => request.with_ext(OWN_FILTER, "true"),
             false => request,
@@ -172,36 +178,39 @@ impl Pull<'_> {
         }
     }
 
-    fn route_has(&self, wanted: impl Fn(&Route) -> bool) -> bool {
+    fn route_matches(&self, predicate: impl Fn(&Route) -> bool) -> bool {
         self.membership()
             .core
             .routes
             .get(self.topic())
-            .is_some_and(|route| wanted(&route))
+            .is_some_and(|route| predicate(&route))
     }
 
-    /// If the server hangs, `has_other` says whether the present route has one to take its place.
+    /// Sends the request to `addr`. If that server hangs and `has_alternative` finds another in the current route,
+    /// returns `TryAgain`.
     async fn call(
         &self,
         addr: &str,
         request: Command,
-        has_other: impl Fn(&Route) -> bool,
-    ) -> Result<Pulled> {
+        has_alternative: impl Fn(&Route) -> bool,
+    ) -> Result<PullOutcome> {
         let answer = self
             .membership()
             .liveness
-            .call(self.long_poll(addr), request, || self.route_has(&has_other));
+            .call(self.long_poll(addr), request, || {
+                self.route_matches(&has_alternative)
+            });
         let Some(answer) = answer.await? else {
-            return Ok(Pulled::TryAgain);
+            return Ok(PullOutcome::TryAgain);
         };
         let header = || header_of(addr, &answer);
         match answer.code {
-            response::SUCCESS => Ok(Pulled::Records(header()?, answer.body)),
+            response::SUCCESS => Ok(PullOutcome::Records(header()?, answer.body)),
             response::PULL_NOT_FOUND | response::PULL_RETRY_IMMEDIATELY => {
-                Ok(Pulled::Records(header()?, Bytes::new()))
+                Ok(PullOutcome::Records(header()?, Bytes::new()))
             }
-            response::PULL_OFFSET_MOVED => Ok(Pulled::OffsetMoved(header()?)),
-            response::FLOW_CONTROL => Ok(Pulled::TryAgain),
+            response::PULL_OFFSET_MOVED => Ok(PullOutcome::OffsetMoved(header()?)),
+            response::FLOW_CONTROL => Ok(PullOutcome::TryAgain),
             _ => Err(Error::refused(addr, &answer)),
         }
     }
@@ -215,13 +224,13 @@ impl Pull<'_> {
             .collect()
     }
 
-    /// Uploads the filter if the server asks for it.
+    /// Pulls through one of the broker's filter servers, and uploads the filter if that server asks for it.
     async fn through_filter_server(
         &self,
         route: &Route,
         broker: &str,
         request: Command,
-    ) -> Result<Pulled> {
+    ) -> Result<PullOutcome> {
         let Membership { core, group, .. } = self.membership();
         let live = self.live_filter_servers(route, broker);
         let servers = if live.is_empty() {
@@ -234,8 +243,8 @@ impl Pull<'_> {
             topic: self.topic().to_owned(),
             broker_addr: broker.to_owned(),
         })?;
-        let has_other = |route: &Route| !self.live_filter_servers(route, broker).is_empty();
-        let mut pulled = self.call(addr, request.clone(), has_other).await;
+        let has_alternative = |route: &Route| !self.live_filter_servers(route, broker).is_empty();
+        let mut pulled = self.call(addr, request.clone(), has_alternative).await;
         if let Err(Error::Refused {
             code: response::SYSTEM_ERROR,
             remark,
@@ -247,7 +256,7 @@ impl Pull<'_> {
                 .and_then(|subscription| subscription.upload(group))
         {
             pulled = match core.upload_to(&upload, addr).await {
-                Ok(()) => self.call(addr, request, has_other).await,
+                Ok(()) => self.call(addr, request, has_alternative).await,
                 // The other servers would refuse the filter too.
                 Err(refused @ Error::Refused { .. }) => return Err(refused),
                 Err(error) => Err(error),
@@ -260,12 +269,12 @@ impl Pull<'_> {
                     code: response::SYSTEM_ERROR,
                     ..
                 },
-            ) => self.filter_servers.failed(addr, Instant::now()),
-            _ => self.filter_servers.worked(addr),
+            ) => self.filter_servers.record_failure(addr, Instant::now()),
+            _ => self.filter_servers.record_success(addr),
         }
         match pulled {
-            Err(Error::Call(_)) if self.filter_servers.has_good(servers, Instant::now()) => {
-                Ok(Pulled::TryAgain)
+            Err(Error::Call(_)) if self.filter_servers.has_healthy(servers, Instant::now()) => {
+                Ok(PullOutcome::TryAgain)
             }
             pulled => pulled,
         }

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Default for the number of deliveries after which a message becomes a dead letter.
 const DEFAULT_RETRIES: i32 = 16;
 /// First delay level of retries.
-const FIRST_LEVEL: i32 = 3;
+const FIRST_RETRY_LEVEL: i32 = 3;
 
 pub(super) struct SendBack<'a> {
     core: &'a Core,
@@ -41,38 +41,40 @@ impl<'a> SendBack<'a> {
 
     /// Asks the broker to deliver a message again after the delay of a level. 0: the delay depends on the number of
     /// failures. −1: make it a dead letter.
-    pub(super) async fn at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
-        match self.ask_broker(delivery, level).await {
+    pub(super) async fn retry_at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
+        match self.request_send_back(delivery, level).await {
             Ok(()) => Ok(()),
             Err(error) => {
                 tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
-                let level = (level >= 0).then_some(FIRST_LEVEL + delivery.attempts());
+                let level = (level >= 0).then_some(FIRST_RETRY_LEVEL + delivery.attempts());
                 self.send_to_retry_topic(delivery, level).await
             }
         }
     }
 
-    /// Makes a message a dead letter. The broker would not count the attempts that were made in this process.
-    pub(super) async fn bury(&self, delivery: &Delivery) -> Result<()> {
+    /// Makes a message a dead letter. After local retries a copy is preferred, because a send-back request would omit
+    /// them from the attempt count.
+    pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_to_retry_topic(delivery, None).await.is_ok() {
             return Ok(());
         }
-        self.at_level(delivery, -1).await
+        self.retry_at_level(delivery, -1).await
     }
 
     /// Has a message delivered again after a time, or makes it a dead letter if it has had its last attempt.
-    pub(super) async fn after_delay(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
+    pub(super) async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
         let limit = self.max_retries;
         if delivery.attempts() >= limit {
-            return self.at_level(delivery, -1).await;
+            return self.retry_at_level(delivery, -1).await;
         }
-        // Request 36 takes only levels. A send to the retry topic reaches the limit one attempt earlier than that request.
-        let wait = (property::TIMER_DELAY_MS, ms_text(delay));
-        self.send_copy(delivery, limit.saturating_add(1), Some(wait))
+        // `CONSUMER_SEND_MSG_BACK` supports only delay levels, so send a copy. The broker applies the limit to a copy
+        // one attempt earlier, hence the + 1.
+        let delay_property = (property::TIMER_DELAY_MS, ms_text(delay));
+        self.send_copy(delivery, limit.saturating_add(1), Some(delay_property))
             .await
     }
 
-    async fn ask_broker(&self, delivery: &Delivery, level: i32) -> Result<()> {
+    async fn request_send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let queue = delivery.queue();
         let addr = if queue.broker_name.is_empty() {
             delivery.record().store_host().to_string()
@@ -104,19 +106,19 @@ impl<'a> SendBack<'a> {
             Some(_) => self.max_retries,
             None => delivery.attempts(),
         };
-        let wait = level.map(|level| (property::DELAY, level.to_string()));
-        self.send_copy(delivery, limit, wait).await
+        let delay_property = level.map(|level| (property::DELAY, level.to_string()));
+        self.send_copy(delivery, limit, delay_property).await
     }
 
-    /// `wait` is the property that delays the copy.
+    /// Sends a copy to the retry topic, at the first broker that accepts it. `limit` is the maximum number of retries.
     async fn send_copy(
         &self,
         delivery: &Delivery,
         limit: i32,
-        wait: Option<(&str, String)>,
+        delay_property: Option<(&str, String)>,
     ) -> Result<()> {
         let record = delivery.record();
-        let set_here = [
+        let excluded = [
             property::TRAN_MSG,
             property::DELAY,
             property::RETRY_TOPIC,
@@ -129,41 +131,41 @@ impl<'a> SendBack<'a> {
             .map_or_else(|| delivery.id(), str::to_owned);
         let mut properties = PropertiesBuf::new();
         properties.extend(record.properties(), |name| {
-            !set_here.contains(&name)
+            !excluded.contains(&name)
                 && name != property::ORIGIN_MESSAGE_ID
                 && !is_timer_property(name)
         });
         properties.push(property::ORIGIN_MESSAGE_ID, &origin);
         properties.push(property::RETRY_TOPIC, &self.core.wrap(delivery.topic()));
-        if let Some((name, value)) = &wait {
+        if let Some((name, value)) = &delay_property {
             properties.push(name, value);
         }
         if let Some(text) = delivery.new_error() {
             properties = with_error(properties, &text);
         }
-        let kept = sys_flag::message::COMPRESSED | sys_flag::message::COMPRESSION_MASK;
+        let compression_flags = sys_flag::message::COMPRESSED | sys_flag::message::COMPRESSION_MASK;
         let outgoing = Outgoing {
             topic: name::retry_topic(self.group),
             code: request::SEND_MESSAGE_V2,
-            sys_flag: record.sys_flag() & kept,
+            sys_flag: record.sys_flag() & compression_flags,
             flag: record.flag(),
             properties,
             body: record.body_bytes(),
             unique_keys: delivery.id(),
             // Lets the broker choose the delay, up to its highest level.
             delay_level: 0,
-            is_timed: wait.is_some_and(|(name, _)| name != property::DELAY),
+            is_timed: delay_property.is_some_and(|(name, _)| name != property::DELAY),
             reconsume_times: delivery.attempts().saturating_add(1),
             max_reconsume_times: Some(limit),
             ..Outgoing::default()
         };
         let route = self.core.route(&outgoing.topic).await?;
-        let mut failed = Error::no_queue(&outgoing.topic, "send to");
+        let mut last_error = Error::no_queue(&outgoing.topic, "send to");
         for (broker, addr) in route.each_broker() {
             if outgoing.is_timed
                 && let Err(error) = self.core.check_timers(addr, &outgoing.topic).await
             {
-                failed = error;
+                last_error = error;
                 continue;
             }
             let queue = MessageQueue::new(&*outgoing.topic, broker, 0);
@@ -175,16 +177,16 @@ impl<'a> SendBack<'a> {
                     | response::FLUSH_SLAVE_TIMEOUT
                     | response::SLAVE_NOT_AVAILABLE => return Ok(()),
                     code => {
-                        failed = Error::Refused {
+                        last_error = Error::Refused {
                             addr: addr.to_owned(),
                             code,
                             remark: answer.remark().to_owned(),
                         };
                     }
                 },
-                Err(error) => failed = error.into(),
+                Err(error) => last_error = error.into(),
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 }

@@ -1,4 +1,6 @@
-//! A queue that this consumer is meant to have, from that decision until it is handed over.
+//! `QueueSlot`: the control state of a queue from the moment it is assigned to this consumer until it is handed over.
+//! Unlike the `AssignedQueue` in it, which buffers the messages, the slot exists before the queue is locked and
+//! survives seeks.
 
 use std::sync::Arc;
 
@@ -11,17 +13,17 @@ use crate::consumer::health::HealthIndicator;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerPart;
 
-pub(super) struct Slot {
+pub(super) struct QueueSlot {
     pub(super) queue: Arc<MessageQueue>,
     /// `None` while the consumer waits for the lock or the offset.
     pub(super) owned: watch::Sender<Option<Arc<AssignedQueue>>>,
     pub(super) paused: watch::Sender<bool>,
-    /// Cancelled by a rebalance or by the stop.
+    /// Cancelled when a rebalance takes the queue away, or the consumer stops.
     pub(super) revoked: CancellationToken,
     pub(super) indicator: HealthIndicator,
 }
 
-impl Slot {
+impl QueueSlot {
     pub(super) fn new(membership: &Membership, queue: MessageQueue) -> Arc<Self> {
         Arc::new(Self {
             owned: watch::Sender::new(None),

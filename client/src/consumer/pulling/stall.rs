@@ -1,4 +1,5 @@
-//! Reports a queue whose oldest message stays with the application.
+//! Reports a health problem when a queue is stalled: the application does not finish its oldest message, so the offset
+//! cannot advance.
 
 use std::time::Duration;
 
@@ -9,25 +10,26 @@ use crate::consumer::health::STALLED_AFTER;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
-/// If the message also keeps all later ones from the application, one such period is enough for a report.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-const CHECK_WHILE_STALLED: Duration = Duration::from_millis(250);
+/// How often the oldest message is checked. If it blocks all later messages, a stall is reported after only one
+/// interval.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Never returns.
+/// Monitors one queue, and never returns. `is_polled` says that the application polls instead of having a handler.
 pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
-    let oldest = || queue.has_handed_out().then(|| queue.committable());
+    let oldest = || queue.has_in_flight().then(|| queue.committable());
     loop {
         let Some(offset) = oldest() else {
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             continue;
         };
         let since = Instant::now();
         let mut problem = None;
         loop {
             sleep(if problem.is_some() {
-                CHECK_WHILE_STALLED
+                STALLED_CHECK_INTERVAL
             } else {
-                CHECK_EVERY
+                CHECK_INTERVAL
             })
             .await;
             if oldest() != Some(offset) {

@@ -1,6 +1,7 @@
-//! Where a consumer starts in a queue (`RebalancePushImpl` of RocketMQ 4.9.8).
+//! Determines the offset at which a consumer starts in a queue (`RebalancePushImpl` of RocketMQ 4.9.8).
 //!
-//! A queue may be taken long after the subscription. So the consumer notes at the subscription where the queues end.
+//! A queue may be acquired long after the subscription. So that no message sent in between is skipped, the queues' end
+//! offsets are recorded at subscription time, as fallbacks for queues without a stored offset.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use minimq_protocol::name;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::offset_store::{CommitKind, OffsetStore, TIMEOUT};
+use super::offset_store::{CommitKind, OFFSET_TIMEOUT, OffsetStore};
 use crate::clock::now_ms;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
@@ -20,19 +21,20 @@ use crate::core::Core;
 use crate::error::Result;
 use crate::queue_offsets::Source;
 
-/// How long one broker may delay the start at the others.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// If a broker did not say where a queue ends, the time of the subscription counts. The broker's clock may be so far behind.
+/// Timeout of the offset lookups, which limits how long one broker can delay the start at the others.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
+/// If a queue's end offset is unavailable, the consumer starts at the subscription time minus this margin for a slow
+/// broker clock.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
 #[derive(Clone, Copy)]
-pub(super) enum Start {
+pub(super) enum StartOffset {
     Stored(i64),
-    /// It must be committed. Otherwise the next start would count as the first, and could begin after new messages.
+    /// An offset that still has to be committed. Otherwise a restart would choose again, and could skip new messages.
     Chosen(i64),
 }
 
-impl Start {
+impl StartOffset {
     pub(super) fn offset(self) -> i64 {
         match self {
             Self::Stored(offset) | Self::Chosen(offset) => offset,
@@ -45,40 +47,43 @@ impl Start {
 enum Fallback {
     Offset(i64),
     Time(i64),
-    /// The group had no offset in the topic, so the time also counts where a broker proposes the beginning.
+    /// As `Time`, for a group without any offset in the topic. This also overrides an offset 0 that a broker merely
+    /// proposes.
     TimeOfNewGroup(i64),
 }
 
-pub(super) struct Starts {
+pub(super) struct StartOffsets {
     membership: Arc<Membership>,
     store: OffsetStore,
-    surveys: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
-    /// A queue without an entry is read from its beginning: it came later, or it has lost an offset that this consumer saw.
+    /// By topic: ensures that the fallbacks are recorded only once.
+    snapshots: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
+    /// A queue with neither a stored offset nor an entry here is read from its beginning: it was added later, or its
+    /// broker has lost an offset that this consumer had seen.
     fallbacks: Mutex<BTreeMap<MessageQueue, Fallback>>,
 }
 
-impl Starts {
+impl StartOffsets {
     pub(super) fn new(membership: Arc<Membership>, store: OffsetStore) -> Self {
         Self {
             membership,
             store,
-            surveys: Mutex::default(),
+            snapshots: Mutex::default(),
             fallbacks: Mutex::default(),
         }
     }
 
-    /// Notes where to start in the present queues of a topic. Only the first call for a topic does so.
-    pub(super) async fn survey(&self, topic: &str) {
-        let survey = self
-            .surveys
+    /// Records the fallbacks for a topic's current queues. Only the first call for a topic has an effect.
+    pub(super) async fn snapshot(&self, topic: &str) {
+        let snapshot = self
+            .snapshots
             .lock()
             .entry(topic.to_owned())
             .or_default()
             .clone();
-        survey.get_or_init(|| self.note_fallbacks(topic)).await;
+        snapshot.get_or_init(|| self.record_fallbacks(topic)).await;
     }
 
-    async fn note_fallbacks(&self, topic: &str) {
+    async fn record_fallbacks(&self, topic: &str) {
         let Membership { core, settings, .. } = &*self.membership;
         let was_read = matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
         // Retries must all be consumed, even if the group starts at the end of its topics.
@@ -95,7 +100,7 @@ impl Starts {
                 let by_time = Fallback::Time(now_ms() - CLOCK_MARGIN_MS);
                 let ends = queues
                     .iter()
-                    .map(|queue| core.max_offset(Source::Master, queue, SURVEY_TIMEOUT));
+                    .map(|queue| core.max_offset(Source::Master, queue, SNAPSHOT_TIMEOUT));
                 join_all(ends)
                     .await
                     .into_iter()
@@ -121,34 +126,34 @@ impl Starts {
     async fn has_offset(&self, queue: &MessageQueue) -> Result<bool> {
         match &self.store {
             OffsetStore::Broker { core, group } => {
-                core.has_stored_offset(group, queue, SURVEY_TIMEOUT).await
+                core.has_stored_offset(group, queue, SNAPSHOT_TIMEOUT).await
             }
             OffsetStore::File(file) => Ok(file.read(queue).is_some()),
         }
     }
 
-    pub(super) async fn find(&self, queue: &MessageQueue) -> Result<Start> {
+    pub(super) async fn find(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // The application may have assigned a queue of a new topic.
         let route = self.membership.core.route(&queue.topic).await;
-        self.survey(&queue.topic).await;
+        self.snapshot(&queue.topic).await;
         route?;
         let start = self.choose(queue, self.store.read(queue).await?).await?;
         self.fallbacks.lock().remove(queue);
         Ok(start)
     }
 
-    /// Stores the noted ends of the queues in which the group has no offset. Otherwise a member that starts later, and takes such a
-    /// queue first, would begin at a later end. If a broker has not named its ends, this would wait for it again, and so leaves the
-    /// work to the owners of the queues.
-    pub(super) async fn store_ends(&self, topic: &str) {
-        let noted = self.fallbacks_of(topic);
-        if !noted
+    /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that starts
+    /// later and acquires such a queue first would begin at a later end. If a broker did not return its end offsets,
+    /// this does nothing, to avoid waiting for it again; each queue's owner commits instead.
+    pub(super) async fn commit_end_offsets(&self, topic: &str) {
+        let fallbacks = self.fallbacks_of(topic);
+        if !fallbacks
             .values()
             .all(|fallback| matches!(fallback, Fallback::Offset(_)))
         {
             return;
         }
-        let stored = join_all(noted.keys().map(|queue| self.store_end(queue))).await;
+        let stored = join_all(fallbacks.keys().map(|queue| self.commit_end_offset(queue))).await;
         if let Some(error) = stored.into_iter().find_map(Result::err) {
             tracing::debug!(topic, %error, "the start is stored only when the queues are taken");
         }
@@ -164,7 +169,7 @@ impl Starts {
             .collect()
     }
 
-    async fn store_end(&self, queue: &MessageQueue) -> Result<()> {
+    async fn commit_end_offset(&self, queue: &MessageQueue) -> Result<()> {
         if self.store.read(queue).await?.is_some() {
             return Ok(());
         }
@@ -178,45 +183,46 @@ impl Starts {
         Ok(())
     }
 
-    async fn choose(&self, queue: &MessageQueue, stored: Option<i64>) -> Result<Start> {
+    async fn choose(&self, queue: &MessageQueue, stored: Option<i64>) -> Result<StartOffset> {
         let fallback = self.fallbacks.lock().get(queue).copied();
         Ok(match (stored, fallback) {
-            (Some(offset @ 1..), _) => Start::Stored(offset),
+            (Some(offset @ 1..), _) => StartOffset::Stored(offset),
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
             }
-            // A broker also answers 0 if it has no offset, and the queue is young.
-            (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => Start::Chosen(0),
-            _ if self.is_added(queue).await => Start::Chosen(0),
-            (_, Some(Fallback::Offset(offset))) => Start::Chosen(offset),
+            // A broker also answers 0 for a recently created queue without a stored offset, so 0 must be committed.
+            (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => StartOffset::Chosen(0),
+            _ if self.is_added_later(queue).await => StartOffset::Chosen(0),
+            (_, Some(Fallback::Offset(offset))) => StartOffset::Chosen(offset),
             (_, Some(Fallback::Time(time) | Fallback::TimeOfNewGroup(time))) => {
                 self.at_time(queue, time).await?
             }
         })
     }
 
-    async fn at_time(&self, queue: &MessageQueue, time: i64) -> Result<Start> {
-        Ok(Start::Chosen(
+    async fn at_time(&self, queue: &MessageQueue, time: i64) -> Result<StartOffset> {
+        Ok(StartOffset::Chosen(
             self.membership
                 .core
-                .first_offset_since(queue, time, TIMEOUT)
+                .first_offset_since(queue, time, OFFSET_TIMEOUT)
                 .await?,
         ))
     }
 
-    async fn is_added(&self, queue: &MessageQueue) -> bool {
+    async fn is_added_later(&self, queue: &MessageQueue) -> bool {
         let OffsetStore::Broker { core, group } = &self.store else {
             return false;
         };
-        // Without an answer, it is better to deliver old messages than to pass new ones.
-        tokio::time::timeout(SURVEY_TIMEOUT, is_at_added_broker(core, group, queue))
+        // On a timeout, prefer delivering old messages to skipping new ones.
+        tokio::time::timeout(SNAPSHOT_TIMEOUT, is_at_added_broker(core, group, queue))
             .await
             .unwrap_or(true)
     }
 }
 
-/// Whether the group has offsets of this topic at another broker, and this queue began after what it has consumed there. The
-/// offsets alone could be those that another member of a new group has just stored.
+/// Whether the queue's broker was added after the group began to consume the topic: the group has offsets at another
+/// broker, and this queue's messages begin after the last one consumed there. The offsets alone prove nothing, since
+/// another member of a new group may have just stored them.
 async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue) -> bool {
     let Ok(route) = core.route(&queue.topic).await else {
         return false;
@@ -226,7 +232,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
         .each_broker()
         .filter(|(broker, _)| *broker != queue.broker_name)
     {
-        let is_before = async {
+        let consumed_earlier = async {
             let stats = admin
                 .consume_stats_at(addr, group, Some(&queue.topic))
                 .await
@@ -235,17 +241,29 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .offset_table
                 .iter()
                 .max_by_key(|(_, offsets)| offsets.last_timestamp)?;
-            core.stored_offset(addr, group, other, TIMEOUT)
+            core.stored_offset(addr, group, other, OFFSET_TIMEOUT)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
             let after = core
-                .offset_at(Source::Master, queue, offsets.last_timestamp, None, TIMEOUT)
+                .offset_at(
+                    Source::Master,
+                    queue,
+                    offsets.last_timestamp,
+                    None,
+                    OFFSET_TIMEOUT,
+                )
                 .await
                 .ok()?;
-            Some(after <= core.min_offset(Source::Master, queue, TIMEOUT).await.ok()?)
+            Some(
+                after
+                    <= core
+                        .min_offset(Source::Master, queue, OFFSET_TIMEOUT)
+                        .await
+                        .ok()?,
+            )
         };
-        if is_before.await == Some(true) {
+        if consumed_earlier.await == Some(true) {
             return true;
         }
     }
