@@ -117,7 +117,7 @@ impl ConsumerSpec {
             Mode::Receiving(inbox) => {
                 membership.spawn(inbox.clone().follow_routes());
                 membership.spawn(report_stalls(inbox.clone()));
-                inbox.begun().await;
+                inbox.wait_for_start_offsets().await;
                 if let Some(handler) = &handle.handler {
                     membership.spawn(handle_each(inbox.clone(), handler.clone()));
                 }
@@ -271,7 +271,7 @@ impl Consumer {
         membership.changed.notify_one();
         match &self.mode {
             Mode::Pulling(assignment) => assignment.commit_start_offsets(&topic).await,
-            Mode::Receiving(inbox) => inbox.begun().await,
+            Mode::Receiving(inbox) => inbox.wait_for_start_offsets().await,
         }
         Ok(())
     }
@@ -354,13 +354,13 @@ impl Consumer {
         } = &*self.membership;
         match &self.mode {
             Mode::Pulling(assignment) => assignment.wait_until_drained().await,
-            Mode::Receiving(inbox) => inbox.drained().await,
+            Mode::Receiving(inbox) => inbox.wait_until_drained().await,
         }
         core.consumers.remove(group);
         core.unregister_consumer(group).await;
         match &self.mode {
             Mode::Pulling(assignment) => assignment.wait_until_handed_over().await,
-            Mode::Receiving(inbox) => inbox.handed_over().await,
+            Mode::Receiving(inbox) => inbox.wait_until_handed_over().await,
         }
         if let Some(tracer) = &self.tracer {
             tracer.flush().await;

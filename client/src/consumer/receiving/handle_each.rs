@@ -1,4 +1,5 @@
-//! A push consumer that receives: it asks for as many messages as it has free handlers, and settles each by its outcome.
+//! The dispatch loop of a push consumer in receive mode (RocketMQ's POP). It requests as many messages as there are
+//! free handlers, and *settles* each message by the handler's outcome: acknowledges, retries or rejects it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +18,9 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::error::Error;
 
-/// A call keeps its permit while it is settled, so that the consumer does not outrun its broker. After this time it frees it for the
-/// messages of other brokers.
-const SLOW_BROKER: Duration = Duration::from_secs(1);
+/// A handler call keeps its permit while its messages are settled, so that the consumer does not outrun the broker.
+/// After this time the permit is released, so that other brokers' messages can be handled.
+const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
     let Membership {
@@ -81,7 +82,7 @@ async fn handle(
         join_all(outcomes.map(|(index, message)| {
             settle(&settler.membership, message, handled.outcomes.get(index))
         }));
-    if tokio::time::timeout(SLOW_BROKER, &mut settling)
+    if tokio::time::timeout(SLOW_BROKER_TIMEOUT, &mut settling)
         .await
         .is_err()
     {
@@ -102,7 +103,7 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
             Outcome::Reject => message.reject().await,
         };
         match settled {
-            // While the broker renews the message, nobody else gets it.
+            // Keep trying: the broker keeps extending the message's invisible time, so no other member gets it.
             Err(error) if is_transient(&error) && !membership.stopping.is_cancelled() => {}
             Err(error) => {
                 return membership.health.report_lost_commit(

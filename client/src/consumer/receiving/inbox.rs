@@ -1,5 +1,7 @@
-//! Gets messages for whoever waits. One request waits at each broker of each topic, and the first answer ends the caller's wait.
-//! Later answers stay here for a moment. If no call comes for them, they go back to their brokers, because their time is running.
+//! Fetches messages for a consumer in receive mode (RocketMQ's POP). A *source* is one topic at one broker. `receive`
+//! starts a long poll at every source, and returns with the first messages that arrive. Later answers are buffered
+//! briefly. If no call takes their messages, these are given back to the brokers, because their invisible time
+//! (visibility timeout) is running.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::receipt::{Change, Settler, is_transient};
-use super::source::{Demand, Source, SourceName, warn_unless_returned};
+use super::receipt::{Settler, VisibilityChange, is_transient};
+use super::source::{FetchKind, MessageSource, SourceKey, warn_unless_returned};
 use super::taken::Taken;
 use crate::consumer::handler::CANCEL_TIMEOUT;
 use crate::consumer::membership::{Membership, SubscribedTopic};
@@ -25,15 +27,16 @@ use crate::error::{Error, Result};
 use crate::time_limits::FOREVER;
 
 /// Pause after a failed request.
-const AFTER_ERROR: Duration = Duration::from_millis(500);
-/// How often topics and brokers that do not work are tried, if no call does so.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const ERROR_BACKOFF: Duration = Duration::from_millis(500);
+/// How often failing topics and sources are retried in the background.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a call waits for a broker that should have answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A message waits here for this fraction of its invisible time, and for `MAX_STAY` at most.
-const STAY_FRACTION: u32 = 20;
-const MAX_STAY: Duration = Duration::from_millis(100);
-/// A source whose messages were given back is asked so long before the others. Otherwise a quicker one would always win.
+/// A message is buffered for its invisible time divided by this number, and at most for `MAX_BUFFER_TIME`.
+const BUFFER_TIME_DIVISOR: u32 = 20;
+const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
+/// A source whose messages were given back is polled up to this long before the others. Otherwise a faster source would
+/// starve it.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
@@ -49,29 +52,30 @@ pub(in crate::consumer) struct Inbox {
 struct State {
     /// The topics whose first sources are known. Sources that come later are read from their beginning.
     topics: BTreeSet<String>,
-    sources: BTreeMap<SourceName, Entry>,
-    messages: VecDeque<Arrival>,
-    given_back_to: VecDeque<SourceName>,
+    sources: BTreeMap<SourceKey, SourceEntry>,
+    messages: VecDeque<BufferedMessage>,
+    /// The sources that are owed a head start.
+    given_back_to: VecDeque<SourceKey>,
 }
 
-struct Entry {
-    source: Arc<Source>,
+struct SourceEntry {
+    source: Arc<MessageSource>,
     activity: Activity,
-    asked_for_messages: Option<Instant>,
-    /// An error that will not pass by itself, for the next call.
+    last_fetch: Option<Instant>,
+    /// A non-transient error, to be returned by the next `receive`.
     error: Option<Error>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Activity {
     Idle,
-    Asking { until: Instant },
-    PausingAfterError,
+    Fetching { until: Instant },
+    BackingOff,
 }
 
-struct Arrival {
+struct BufferedMessage {
     message: Taken,
-    at: Instant,
+    arrived_at: Instant,
 }
 
 impl Inbox {
@@ -98,14 +102,14 @@ impl Inbox {
         &self.settler.membership
     }
 
-    /// Messages that this consumer has and has not settled.
+    /// The number of received messages that the consumer or the application still holds.
     pub(in crate::consumer) fn unfinished(&self) -> usize {
         self.settler.held.load(Ordering::Relaxed)
     }
 
-    /// Waits until the brokers know where the group begins in the subscribed topics. At a broker that has not even named the ends
-    /// of its queues by then, a new group reads from the beginning.
-    pub(in crate::consumer) async fn begun(&self) {
+    /// Waits, for up to `ANSWER_TIMEOUT`, until the brokers have fixed the group's start offsets in the subscribed
+    /// topics. At a broker that has not returned its queues' end offsets by then, a new group reads from the beginning.
+    pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
             return;
@@ -116,7 +120,7 @@ impl Inbox {
             .topics
             .extend(topics.iter().map(|topic| topic.name().to_owned()));
         for entry in state.sources.values() {
-            entry.source.miss_start();
+            entry.source.cancel_start_at_end();
         }
     }
 
@@ -143,14 +147,14 @@ impl Inbox {
                 }
             }))
             .await;
-            _ = timeout(CHECK_EVERY, changed.notified()).await;
+            _ = timeout(CHECK_INTERVAL, changed.notified()).await;
         }
     }
 
     fn update_sources(self: &Arc<Self>, topics: &[SubscribedTopic]) {
         let Membership { core, settings, .. } = self.membership();
         let state = &mut *self.state.lock();
-        let mut former = std::mem::take(&mut state.sources);
+        let mut previous = std::mem::take(&mut state.sources);
         for topic in topics {
             let is_new = state.topics.insert(topic.name().to_owned());
             // Retries must all be consumed, even if the group starts at the end of its topics.
@@ -171,18 +175,23 @@ impl Inbox {
                 .readable
                 .chunk_by(|a, b| a.broker_name == b.broker_name)
             {
-                let name = SourceName {
+                let name = SourceKey {
                     topic: topic.name().to_owned(),
                     broker_name: queues[0].broker_name.clone(),
                 };
-                let mut entry = former.remove(&name).unwrap_or_else(|| Entry {
-                    source: Source::new(self.settler.clone(), self.receiving, name.clone(), from),
+                let mut entry = previous.remove(&name).unwrap_or_else(|| SourceEntry {
+                    source: MessageSource::new(
+                        self.settler.clone(),
+                        self.receiving,
+                        name.clone(),
+                        from,
+                    ),
                     activity: Activity::Idle,
-                    asked_for_messages: None,
+                    last_fetch: None,
                     error: None,
                 });
                 if !entry.source.indicator.is_healthy() {
-                    self.ask_if_idle(&mut entry, Demand::BeginOnly);
+                    self.fetch_if_idle(&mut entry, FetchKind::BeginOnly);
                 }
                 state.sources.insert(name, entry);
             }
@@ -190,8 +199,8 @@ impl Inbox {
         }
     }
 
-    /// Up to `max` messages; none if none has come within `wait`. An error that may pass is returned only after that time, and only
-    /// if no source works.
+    /// Returns up to `max` messages, or an empty list if none arrives within `wait`. A transient error is returned only
+    /// after `wait`, and only if no source works.
     pub(in crate::consumer) async fn receive(
         self: &Arc<Self>,
         max: usize,
@@ -200,8 +209,8 @@ impl Inbox {
         let Membership {
             settings, stopping, ..
         } = self.membership();
-        let begun = Instant::now();
-        let deadline = begun + wait.min(FOREVER);
+        let started = Instant::now();
+        let deadline = started + wait.min(FOREVER);
         self.give_head_start(max).await;
         loop {
             let changed = self.changed.notified();
@@ -211,7 +220,7 @@ impl Inbox {
             let now = Instant::now();
             let wake_at = {
                 let state = &mut *self.state.lock();
-                let messages = self.hand_out(state, max, now);
+                let messages = self.take_buffered(state, max, now);
                 if !messages.is_empty() {
                     return Ok(messages);
                 }
@@ -227,9 +236,9 @@ impl Inbox {
                 for entry in state
                     .sources
                     .values_mut()
-                    .filter(|entry| now < deadline || entry.asked_for_messages < Some(begun))
+                    .filter(|entry| now < deadline || entry.last_fetch < Some(started))
                 {
-                    self.ask_if_idle(entry, Demand::Messages { max, until });
+                    self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
                 if now < deadline {
                     Some(deadline)
@@ -238,7 +247,7 @@ impl Inbox {
                 }
             };
             let Some(wake_at) = wake_at else {
-                return self.nothing();
+                return self.empty_result();
             };
             stopping
                 .run_until_cancelled(timeout_at(wake_at, changed))
@@ -246,23 +255,25 @@ impl Inbox {
         }
     }
 
-    fn hand_out(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
-        // The application may have blocked the thread that was to give these back.
-        let is_stale = |arrival: &Arrival| {
+    fn take_buffered(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
+        // Skip messages whose invisible time has expired. The application may have blocked the thread that should have
+        // given them back.
+        let is_stale = |buffered: &BufferedMessage| {
             !self.receiving.auto_renew
-                && now > arrival.at + self.receiving.invisible_time.max(MAX_STAY)
+                && now > buffered.arrived_at + self.receiving.invisible_time.max(MAX_BUFFER_TIME)
         };
         let first = state.messages.partition_point(is_stale);
         let end = state.messages.len().min(first.saturating_add(max));
         state
             .messages
             .drain(first..end)
-            .map(|arrival| arrival.message)
+            .map(|buffered| buffered.message)
             .collect()
     }
 
-    /// The result of a call that has waited in vain.
-    fn nothing(&self) -> Result<Vec<Taken>> {
+    /// The result of a `receive` that got no messages: an error if the whole consumer is failing, otherwise an empty
+    /// list.
+    fn empty_result(&self) -> Result<Vec<Taken>> {
         let status = self.membership().status();
         match status.problems.into_iter().next() {
             Some(problem) if status.state == ConsumerState::Failing => Err(problem.error),
@@ -284,9 +295,9 @@ impl Inbox {
             let Some(entry) = entry.filter(|entry| entry.activity == Activity::Idle) else {
                 return;
             };
-            self.ask_if_idle(
+            self.fetch_if_idle(
                 entry,
-                Demand::Messages {
+                FetchKind::Messages {
                     max,
                     until: Instant::now(),
                 },
@@ -295,72 +306,73 @@ impl Inbox {
         _ = timeout(HEAD_START, changed).await;
     }
 
-    fn ask_if_idle(self: &Arc<Self>, entry: &mut Entry, demand: Demand) {
+    fn fetch_if_idle(self: &Arc<Self>, entry: &mut SourceEntry, kind: FetchKind) {
         if entry.activity != Activity::Idle {
             return;
         }
         let now = Instant::now();
-        entry.activity = match demand {
-            Demand::BeginOnly => Activity::Asking { until: now },
-            Demand::Messages { until, .. } => {
-                entry.asked_for_messages = Some(now);
-                Activity::Asking { until }
+        entry.activity = match kind {
+            FetchKind::BeginOnly => Activity::Fetching { until: now },
+            FetchKind::Messages { until, .. } => {
+                entry.last_fetch = Some(now);
+                Activity::Fetching { until }
             }
         };
         self.requests.spawn_on(
-            self.clone().ask(entry.source.clone(), demand),
+            self.clone().fetch(entry.source.clone(), kind),
             &self.membership().core.runtime,
         );
     }
 
-    async fn ask(self: Arc<Self>, source: Arc<Source>, demand: Demand) {
-        let answer = match Box::pin(source.ask(demand)).await {
+    async fn fetch(self: Arc<Self>, source: Arc<MessageSource>, kind: FetchKind) {
+        let answer = match Box::pin(source.fetch(kind)).await {
             Ok(answer) => answer,
-            Err(error) => return Box::pin(self.pause_after(&source, error)).await,
+            Err(error) => return Box::pin(self.back_off(&source, error)).await,
         };
         let has_messages = !answer.messages.is_empty();
-        let at = {
+        let arrived_at = {
             let mut state = self.state.lock();
-            let at = Instant::now();
-            state.messages.extend(
-                answer
-                    .messages
-                    .into_iter()
-                    .map(|message| Arrival { message, at }),
-            );
-            at
+            let arrived_at = Instant::now();
+            state
+                .messages
+                .extend(answer.messages.into_iter().map(|message| BufferedMessage {
+                    message,
+                    arrived_at,
+                }));
+            arrived_at
         };
         self.update(&source, |entry| {
             entry.activity = Activity::Idle;
             entry.error = None;
         });
-        tokio::join!(source.settle(answer.leftovers), async {
+        tokio::join!(source.settle_skipped(answer.skipped), async {
             if has_messages {
-                self.give_back_later(at).await;
+                self.give_back_later(arrived_at).await;
             }
         });
     }
 
-    async fn pause_after(&self, source: &Arc<Source>, error: Error) {
+    async fn back_off(&self, source: &Arc<MessageSource>, error: Error) {
         let Membership { core, stopping, .. } = self.membership();
         let topic = &source.name.topic;
         source.indicator.report_failure(&error);
-        // The retry topic only has what was left from pulling, and dead letters that were sent again.
+        // Errors of the retry topic do not fail the call: it holds only retries left from pull mode, and replayed dead
+        // letters.
         let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
-            entry.activity = Activity::PausingAfterError;
+            entry.activity = Activity::BackingOff;
             entry.error = fails_call.then_some(error);
         });
         stopping
             .run_until_cancelled(async {
-                tokio::join!(core.doubt_route(topic), sleep(AFTER_ERROR))
+                tokio::join!(core.doubt_route(topic), sleep(ERROR_BACKOFF))
             })
             .await;
         self.update(source, |entry| entry.activity = Activity::Idle);
     }
 
-    fn update(&self, source: &Arc<Source>, update: impl FnOnce(&mut Entry)) {
-        // The route may have lost the source, and even got it again.
+    fn update(&self, source: &Arc<MessageSource>, update: impl FnOnce(&mut SourceEntry)) {
+        // Compare identities: the source may have left the route, and been replaced by a new one with the same name.
         if let Some(entry) = self
             .state
             .lock()
@@ -375,33 +387,35 @@ impl Inbox {
 
     /// Gives back the messages that had arrived by this time, unless a call takes them soon.
     async fn give_back_later(&self, arrived: Instant) {
-        let stay = (self.receiving.invisible_time / STAY_FRACTION).clamp(MIN_PERIOD, MAX_STAY);
+        let buffer_time = (self.receiving.invisible_time / BUFFER_TIME_DIVISOR)
+            .clamp(MIN_PERIOD, MAX_BUFFER_TIME);
         self.membership()
             .stopping
-            .run_until_cancelled(sleep(stay))
+            .run_until_cancelled(sleep(buffer_time))
             .await;
-        let mut unwanted = Vec::new();
+        let mut unclaimed = Vec::new();
         {
             let state = &mut *self.state.lock();
-            while let Some(Arrival { message, .. }) =
-                state.messages.pop_front_if(|arrival| arrival.at <= arrived)
+            while let Some(BufferedMessage { message, .. }) = state
+                .messages
+                .pop_front_if(|buffered| buffered.arrived_at <= arrived)
             {
                 let queue = message.queue();
-                let name = SourceName {
+                let name = SourceKey {
                     topic: queue.topic.clone(),
                     broker_name: queue.broker_name.clone(),
                 };
                 if !state.given_back_to.contains(&name) {
                     state.given_back_to.push_back(name);
                 }
-                unwanted.push(message);
+                unclaimed.push(message);
             }
         }
         warn_unless_returned(
             join_all(
-                unwanted
+                unclaimed
                     .iter()
-                    .map(|message| message.change(Change::GiveBack)),
+                    .map(|message| message.change(VisibilityChange::GiveBack)),
             )
             .await,
         );
@@ -413,21 +427,21 @@ impl Inbox {
             .await
     }
 
-    /// The lag of the whole group. `None` unless every broker has named its part.
+    /// The lag of the whole group. `None` unless every broker has reported its share.
     pub(in crate::consumer) async fn lag(&self) -> Option<u64> {
         let Membership { core, group, .. } = self.membership();
         let queues = crate::Admin::new(core.clone())
             .received_queues(group)
             .await
             .ok()?;
-        let is_unknown =
+        let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
         if status.state == ConsumerState::Starting
             || status
                 .problems
                 .iter()
-                .any(|problem| is_unknown(&problem.error))
+                .any(|problem| hides_lag(&problem.error))
         {
             return None;
         }
@@ -440,7 +454,7 @@ impl Inbox {
     }
 
     /// During a stop: waits for the handlers, and cancels those that take too long.
-    pub(in crate::consumer) async fn drained(&self) {
+    pub(in crate::consumer) async fn wait_until_drained(&self) {
         let Membership {
             group, settings, ..
         } = self.membership();
@@ -464,7 +478,7 @@ impl Inbox {
     }
 
     /// After the member has left: waits until its requests have ended and their messages are given back.
-    pub(in crate::consumer) async fn handed_over(&self) {
+    pub(in crate::consumer) async fn wait_until_handed_over(&self) {
         self.requests.close();
         _ = timeout(
             self.membership().settings.drain().max(ANSWER_TIMEOUT),
@@ -474,13 +488,14 @@ impl Inbox {
     }
 }
 
-/// Until when to wait for the requests that brokers no longer hold. `None` if there are none, or all are overdue.
+/// The latest deadline of the unanswered requests whose long-poll time has ended. `None` if there are no such requests,
+/// or all are overdue.
 fn last_answer_due(state: &State, now: Instant) -> Option<Instant> {
     let due = state
         .sources
         .values()
         .filter_map(|entry| match entry.activity {
-            Activity::Asking { until } if until <= now => Some(until + ANSWER_TIMEOUT),
+            Activity::Fetching { until } if until <= now => Some(until + ANSWER_TIMEOUT),
             _ => None,
         });
     due.max().filter(|due| *due > now)

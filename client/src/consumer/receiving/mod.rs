@@ -1,5 +1,8 @@
-//! Receive mode: a member has no queues. It asks every broker for single messages (`source`), passes them to whoever waits
-//! (`inbox`), and settles each one (`receipt`). `handle_each` does that for a push consumer. `stall` reports stuck messages.
+//! Receive mode (RocketMQ's POP): a consumer owns no queues, and the broker hides each delivered message until it is
+//! acknowledged or its invisible time expires.
+//!
+//! `source` fetches from one broker, `inbox` passes the messages to waiting callers, and `receipt` acknowledges,
+//! retries or rejects them. `handle_each` drives these steps for a push consumer. `stall` reports stuck messages.
 
 mod handle_each;
 mod inbox;

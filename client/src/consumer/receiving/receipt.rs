@@ -1,4 +1,5 @@
-//! Tells the brokers what has become of received messages.
+//! *Settles* messages in receive mode (RocketMQ's POP): sends the requests that acknowledge, retry, reject or give back
+//! a delivered message, or extend the time for which the broker hides it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::unsettled::Unsettled;
+use super::unsettled::UnsettledMessages;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::effects::Effects;
@@ -23,20 +24,21 @@ use crate::timers::ms_text;
 
 /// How long a request is repeated while its broker has no master. An election takes some seconds.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
-const TRY_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Names one delivery of a message. Receipts that can share an item of a batch acknowledgement sort next to each other.
+/// Identifies one delivery of a message. The field order makes receipts that fit into one `BatchAck` sort next to each
+/// other.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
     pub(super) pop_time: i64,
-    /// RocketMQ has the id of its revive queue here.
+    /// Echoed to the broker in `revive_qid`, the field that RocketMQ uses for the id of its revive queue.
     pub(super) checksum: i32,
     pub(super) offset: i64,
 }
 
 impl Receipt {
-    fn shares_item_with(&self, other: &Self) -> bool {
+    fn fits_same_batch_ack(&self, other: &Self) -> bool {
         self.queue == other.queue
             && self.pop_time == other.pop_time
             && self.checksum == other.checksum
@@ -45,9 +47,9 @@ impl Receipt {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Change {
+pub(super) enum VisibilityChange {
     Extend(Duration),
-    /// After the pause of the group's policy.
+    /// Redeliver after the delay of the group's retry policy.
     Retry,
     RetryAfter(Duration),
     Reject,
@@ -55,24 +57,26 @@ pub(super) enum Change {
     GiveBack,
 }
 
+/// Settles the messages of one consumer, and tracks those that are outstanding.
 pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages exist in this process.
     pub(super) held: AtomicUsize,
-    pub(super) unsettled: Mutex<Unsettled>,
-    /// Cancelled at the end of a stop's drain. From then on no request is repeated, and no handler runs.
+    pub(super) unsettled: Mutex<UnsettledMessages>,
+    /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
+    /// and no handler runs.
     pub(super) drained: CancellationToken,
 }
 
 impl Settler {
-    /// Sends one request to each broker.
+    /// Acknowledges messages, with one request for each broker.
     pub(super) async fn acknowledge(&self, mut receipts: Vec<&Receipt>) -> Result<()> {
         for receipt in &receipts {
             self.unsettled.lock().forget(&receipt.queue, receipt.offset);
         }
         receipts.sort_unstable();
         let mut by_broker = BTreeMap::<&str, Vec<BatchAck>>::new();
-        for run in receipts.chunk_by(|a, b| a.shares_item_with(b)) {
+        for run in receipts.chunk_by(|a, b| a.fits_same_batch_ack(b)) {
             let Receipt {
                 queue,
                 pop_time,
@@ -116,7 +120,7 @@ impl Settler {
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
-        change: Change,
+        change: VisibilityChange,
         error: Option<String>,
     ) -> Result<()> {
         let Membership {
@@ -127,17 +131,19 @@ impl Settler {
         } = &*self.membership;
         let queue = &receipt.queue;
         let invisible_ms = match change {
-            Change::Extend(time) | Change::RetryAfter(time) if time > MAX_INVISIBLE => {
+            VisibilityChange::Extend(time) | VisibilityChange::RetryAfter(time)
+                if time > MAX_INVISIBLE =>
+            {
                 return Err(Error::invalid(
                     "time",
                     "a message is hidden for 12 hours at most",
                 ));
             }
-            Change::Extend(time) | Change::RetryAfter(time) => ms_text(time),
-            Change::Retry | Change::Reject => "-1".to_owned(),
-            Change::GiveBack => "0".to_owned(),
+            VisibilityChange::Extend(time) | VisibilityChange::RetryAfter(time) => ms_text(time),
+            VisibilityChange::Retry | VisibilityChange::Reject => "-1".to_owned(),
+            VisibilityChange::GiveBack => "0".to_owned(),
         };
-        self.record(receipt, change, error.as_deref());
+        self.update_unsettled(receipt, change, error.as_deref());
         let handle = ReceiptHandle {
             pop_time: receipt.pop_time,
             invisible_time: 0,
@@ -156,10 +162,12 @@ impl Settler {
         let request = Command::request_with(request::CHANGE_MESSAGE_INVISIBLETIME, &header)
             .with_ext("invisibleTime", &invisible_ms);
         let mut request = match change {
-            Change::Extend(_) => request,
-            Change::Retry | Change::RetryAfter(_) => request.with_ext("outcome", "retry"),
-            Change::Reject => request.with_ext("outcome", "reject"),
-            Change::GiveBack => request.with_ext("suspend", "true"),
+            VisibilityChange::Extend(_) => request,
+            VisibilityChange::Retry | VisibilityChange::RetryAfter(_) => {
+                request.with_ext("outcome", "retry")
+            }
+            VisibilityChange::Reject => request.with_ext("outcome", "reject"),
+            VisibilityChange::GiveBack => request.with_ext("suspend", "true"),
         };
         if let Some(retries) = settings.max_retries {
             request = request.with_ext("maxReconsumeTimes", &retries.to_string());
@@ -169,35 +177,37 @@ impl Settler {
         }
         if matches!(
             change,
-            Change::Retry | Change::RetryAfter(_) | Change::Reject
+            VisibilityChange::Retry | VisibilityChange::RetryAfter(_) | VisibilityChange::Reject
         ) {
             stats.record_failure(&queue.topic, Duration::ZERO);
         }
         self.send(&queue.topic, &queue.broker_name, request).await
     }
 
-    fn record(&self, receipt: &Receipt, change: Change, error: Option<&str>) {
+    fn update_unsettled(&self, receipt: &Receipt, change: VisibilityChange, error: Option<&str>) {
         let (queue, offset) = (&receipt.queue, receipt.offset);
         let mut unsettled = self.unsettled.lock();
         match change {
-            Change::Extend(_) => {}
-            Change::Retry | Change::RetryAfter(_) => unsettled.failed(queue, offset, error),
-            Change::Reject => unsettled.forget(queue, offset),
-            Change::GiveBack => unsettled.returned(queue, offset),
+            VisibilityChange::Extend(_) => {}
+            VisibilityChange::Retry | VisibilityChange::RetryAfter(_) => {
+                unsettled.record_failed(queue, offset, error)
+            }
+            VisibilityChange::Reject => unsettled.forget(queue, offset),
+            VisibilityChange::GiveBack => unsettled.record_returned(queue, offset),
         }
     }
 
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
         let core = &self.membership.core;
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut effects = Effects::None;
         loop {
-            let called = async {
+            let attempt = async {
                 let addr = core.master(topic, broker_name).await?;
                 core.call(&addr, request.clone(), core.settings.request_timeout)
                     .await
             };
-            match effects.check(called.await) {
+            match effects.check(attempt.await) {
                 Ok(answer) if answer.ext.contains(STALE) => {
                     return Err(Error::StaleReceipt {
                         reason: answer.remark().to_owned(),
@@ -211,10 +221,10 @@ impl Settler {
                 }) => return Err(Error::StaleReceipt { reason }),
                 Err(error)
                     if is_transient(&error)
-                        && begun.elapsed() < FAILOVER_TIMEOUT
+                        && started.elapsed() < FAILOVER_TIMEOUT
                         && !self.drained.is_cancelled() =>
                 {
-                    tokio::join!(core.doubt_route(topic), tokio::time::sleep(TRY_AGAIN));
+                    tokio::join!(core.doubt_route(topic), tokio::time::sleep(RETRY_BACKOFF));
                 }
                 Err(error) => return Err(error),
             }
@@ -222,7 +232,7 @@ impl Settler {
     }
 }
 
-/// Whether an error may pass without anybody's help.
+/// Whether an error may clear up without intervention.
 pub(super) fn is_transient(error: &Error) -> bool {
     if let Error::Interrupted { source } = error {
         return is_transient(source);

@@ -1,4 +1,5 @@
-//! Asks one broker for messages of one topic (200050), and unpacks them.
+//! `MessageSource`: one topic at one broker, for a consumer in receive mode. It sends `POP_MESSAGE` requests and
+//! decodes the answers. The broker hides each returned message until it is acknowledged or its invisible time expires.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ use minimq_protocol::{Command, sys_flag};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::receipt::{Change, Receipt, Settler};
+use super::receipt::{Receipt, Settler, VisibilityChange};
 use super::taken::Taken;
 use crate::Delivery;
 use crate::clock::now_ms;
@@ -31,14 +32,15 @@ use crate::filter::Subscription;
 use crate::queue_offsets;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SourceName {
+pub(super) struct SourceKey {
     pub(super) topic: String,
     pub(super) broker_name: String,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Demand {
-    /// Shows whether the source works, and fixes where a new group begins. A broker that does not know this hands out one message.
+pub(super) enum FetchKind {
+    /// Requests no messages: only tests the source and fixes a new group's start offsets. A broker without this
+    /// extension returns one message.
     BeginOnly,
     Messages {
         max: usize,
@@ -46,40 +48,44 @@ pub(super) enum Demand {
     },
 }
 
-pub(super) struct Source {
-    pub(super) name: SourceName,
+pub(super) struct MessageSource {
+    pub(super) name: SourceKey,
     pub(super) indicator: HealthIndicator,
     settler: Arc<Settler>,
     receiving: ReceiveSettings,
-    /// Holds only for the first request. At any later time, the end would be behind messages that were sent after the start.
+    /// Whether a new group starts at the queues' ends. True only until the first request: a later end would skip
+    /// messages sent since the consumer's start.
     begins_at_end: AtomicBool,
-    /// The id of a request that got no answer. The next request repeats the id, and so gets its messages.
-    unanswered: Mutex<Option<String>>,
+    /// The attempt id of a request that got no answer. The next request reuses the id, and so gets the messages of the
+    /// lost answer.
+    unanswered_attempt_id: Mutex<Option<String>>,
 }
 
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct FetchedMessages {
     pub(super) messages: Vec<Taken>,
-    pub(super) leftovers: Vec<Leftover>,
+    pub(super) skipped: Vec<SkippedMessage>,
 }
 
 /// A message that the application does not get.
-pub(super) enum Leftover {
-    /// The broker compares only the hashes of tags.
-    OtherTag(Receipt),
-    /// Another member may be able to read it. If none can, it becomes a dead letter.
+pub(super) enum SkippedMessage {
+    /// The tag does not match the subscription. The broker compares only the hashes of tags.
+    TagMismatch(Receipt),
+    /// The body cannot be decoded. The message is retried, since another member may be able to read it; if none can, it
+    /// becomes a dead letter.
     Unreadable(Receipt, String),
+    /// The consumer's memory budget has no room for the decompressed body.
     OverBudget(Receipt),
 }
 
-impl Source {
+impl MessageSource {
     pub(super) fn new(
         settler: Arc<Settler>,
         receiving: ReceiveSettings,
-        name: SourceName,
+        name: SourceKey,
         from: StartFrom,
     ) -> Arc<Self> {
-        let SourceName { topic, broker_name } = name.clone();
+        let SourceKey { topic, broker_name } = name.clone();
         Arc::new(Self {
             name,
             indicator: settler
@@ -89,19 +95,21 @@ impl Source {
             settler,
             receiving,
             begins_at_end: AtomicBool::new(from == StartFrom::End),
-            unanswered: Mutex::default(),
+            unanswered_attempt_id: Mutex::default(),
         })
     }
 
-    /// The consumer's start is over, so the application may be sending already.
-    pub(super) fn miss_start(&self) {
+    /// Makes a new group read from the beginning. Called when the consumer's start has timed out waiting for its
+    /// sources, since the application may then already be sending.
+    pub(super) fn cancel_start_at_end(&self) {
         self.begins_at_end.store(false, Ordering::Relaxed);
     }
 
-    /// Where the queues end at the consumer's start, as [`QUEUE_ENDS_FIELD`] has it. `None`: a new group reads from the beginning.
+    /// The queues' end offsets at the consumer's start, formatted for [`QUEUE_ENDS_FIELD`]. `None` makes a new group
+    /// read from the beginning.
     async fn ends_at_start(&self) -> Result<Option<String>> {
         let core = &self.settler.membership.core;
-        let SourceName { topic, broker_name } = &self.name;
+        let SourceKey { topic, broker_name } = &self.name;
         if !self.begins_at_end.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -123,27 +131,28 @@ impl Source {
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
     }
 
-    /// A stop does not end the request: the broker does, when this member leaves. So no message is left hidden.
-    pub(super) async fn ask(&self, demand: Demand) -> Result<Answer> {
+    /// Sends one request. Stopping the consumer does not cancel it, which could leave messages hidden; the broker ends
+    /// it when this member leaves the group.
+    pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;
-        let SourceName { topic, broker_name } = &self.name;
+        let SourceKey { topic, broker_name } = &self.name;
         let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
         let Some(subscription) = membership
             .subscription(topic)
             .filter(|_| !stopping.is_cancelled())
         else {
-            return Ok(Answer::default());
+            return Ok(FetchedMessages::default());
         };
-        let begun = Instant::now();
-        let (max, until) = match demand {
-            Demand::BeginOnly => (1, begun),
-            Demand::Messages { max, until } => (max, until),
+        let started = Instant::now();
+        let (max, until) = match kind {
+            FetchKind::BeginOnly => (1, started),
+            FetchKind::Messages { max, until } => (max, until),
         };
-        let hold = until.saturating_duration_since(begun);
+        let hold = until.saturating_duration_since(started);
         let id = self
-            .unanswered
+            .unanswered_attempt_id
             .lock()
             .get_or_insert_with(|| core.unique_keys.next(now_ms()))
             .clone();
@@ -164,7 +173,7 @@ impl Source {
             max_reconsume_times: membership.settings.max_retries,
         };
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
-        if matches!(demand, Demand::BeginOnly) {
+        if matches!(kind, FetchKind::BeginOnly) {
             request = request.with_ext(BEGIN_ONLY, "true");
         }
         if let Some(ends) = &ends {
@@ -184,11 +193,11 @@ impl Source {
                     .is_some_and(|master| master != addr)
         };
         let Some(answer) = membership.liveness.call(poll, request, may_give_up).await? else {
-            return Ok(Answer::default());
+            return Ok(FetchedMessages::default());
         };
         let unpacked = match answer.code {
             response::SUCCESS => self.unpack(&addr, &answer, &subscription)?,
-            POLLING_TIMEOUT => Answer::default(),
+            POLLING_TIMEOUT => FetchedMessages::default(),
             POLLING_FULL => {
                 return Err(Error::ReceiveLimit {
                     reason: answer.remark().to_owned(),
@@ -197,17 +206,22 @@ impl Source {
             }
             _ => return Err(Error::refused(&addr, &answer)),
         };
-        *self.unanswered.lock() = None;
+        *self.unanswered_attempt_id.lock() = None;
         self.indicator.report_healthy();
         if !unpacked.messages.is_empty() {
             membership
                 .stats
-                .record_pull(topic, unpacked.messages.len(), begun.elapsed());
+                .record_pull(topic, unpacked.messages.len(), started.elapsed());
         }
         Ok(unpacked)
     }
 
-    fn unpack(&self, addr: &str, answer: &Command, subscription: &Subscription) -> Result<Answer> {
+    fn unpack(
+        &self,
+        addr: &str,
+        answer: &Command,
+        subscription: &Subscription,
+    ) -> Result<FetchedMessages> {
         let Membership {
             core,
             group,
@@ -216,7 +230,7 @@ impl Source {
         } = &*self.settler.membership;
         let header: PopMessageResponse<'_> = header_of(addr, answer)?;
         let recipient = Recipient::new(&core.settings, group);
-        let mut unpacked = Answer::default();
+        let mut unpacked = FetchedMessages::default();
         let mut queue = None::<Arc<MessageQueue>>;
         for record in split_records(answer.body.clone()) {
             let record = record.map_err(|error| Error::bad_answer(addr, error))?;
@@ -234,13 +248,14 @@ impl Source {
                 checksum: header.revive_qid,
                 offset: record.queue_offset(),
             };
-            // Plain bodies share the memory of their answer. The first message was asked for when there was room.
+            // Only later compressed bodies are checked against the budget: uncompressed ones share the answer's buffer,
+            // and the first message was requested while there was room.
             let needs_room = sys_flag::message::is_compressed(record.sys_flag())
                 && !unpacked.messages.is_empty();
             if !subscription.takes(record.tags()) {
-                unpacked.leftovers.push(Leftover::OtherTag(receipt));
+                unpacked.skipped.push(SkippedMessage::TagMismatch(receipt));
             } else if needs_room && budget.available() == 0 {
-                unpacked.leftovers.push(Leftover::OverBudget(receipt));
+                unpacked.skipped.push(SkippedMessage::OverBudget(receipt));
             } else {
                 match Delivery::new(&core.settings, record, Some(queue), 0, 0) {
                     Ok(delivery) => unpacked.messages.push(Taken::new(
@@ -251,8 +266,8 @@ impl Source {
                     Err(error) => {
                         tracing::error!(%queue, %error, "a message cannot be read");
                         unpacked
-                            .leftovers
-                            .push(Leftover::Unreadable(receipt, error.to_string()));
+                            .skipped
+                            .push(SkippedMessage::Unreadable(receipt, error.to_string()));
                     }
                 }
             }
@@ -260,17 +275,22 @@ impl Source {
         Ok(unpacked)
     }
 
-    pub(super) async fn settle(&self, leftovers: Vec<Leftover>) {
-        let requests = leftovers.into_iter().map(|leftover| async move {
-            match leftover {
-                Leftover::OtherTag(receipt) => self.settler.acknowledge(vec![&receipt]).await,
-                Leftover::Unreadable(receipt, error) => {
+    /// Acknowledges, retries or gives back the messages that the application does not get.
+    pub(super) async fn settle_skipped(&self, skipped: Vec<SkippedMessage>) {
+        let requests = skipped.into_iter().map(|message| async move {
+            match message {
+                SkippedMessage::TagMismatch(receipt) => {
+                    self.settler.acknowledge(vec![&receipt]).await
+                }
+                SkippedMessage::Unreadable(receipt, error) => {
                     self.settler
-                        .change(&receipt, Change::Retry, Some(error))
+                        .change(&receipt, VisibilityChange::Retry, Some(error))
                         .await
                 }
-                Leftover::OverBudget(receipt) => {
-                    self.settler.change(&receipt, Change::GiveBack, None).await
+                SkippedMessage::OverBudget(receipt) => {
+                    self.settler
+                        .change(&receipt, VisibilityChange::GiveBack, None)
+                        .await
                 }
             }
         });

@@ -1,4 +1,6 @@
-//! Reports a queue with a message that stays with the application, or that keeps failing while later ones wait for it.
+//! Reports stalled queues of a consumer in receive mode (RocketMQ's POP). A queue is stalled if the application leaves
+//! a message unacknowledged for too long, or if a message keeps failing while ordered delivery makes later messages
+//! wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,23 +14,24 @@ use minimq_protocol::header::GetSubscriptionGroupConfigRequest;
 use minimq_protocol::json;
 
 use super::inbox::Inbox;
-use super::unsettled::Progress;
+use super::unsettled::QueueProgress;
 use crate::Admin;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerPart;
 use crate::core::body_of;
 use crate::error::{Error, Result};
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What one broker says about the group.
+/// The group's progress and ordering setting at one broker.
 #[derive(Default)]
 struct GroupAtBroker {
     queues: Vec<ReceivedQueue>,
     is_ordered: bool,
 }
 
-/// Never returns. Brokers are asked only while a message is suspect.
+/// Checks for stalls periodically, and never returns. Brokers are queried only while a message is overdue or keeps
+/// failing.
 pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
     let (membership, unsettled) = (inbox.membership(), &inbox.settler.unsettled);
     let asks_for_order = membership
@@ -37,23 +40,25 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
         .is_some_and(|receiving| receiving.in_order);
     let mut indicators = BTreeMap::new();
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
-        let suspects = unsettled.lock().suspects();
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let suspects = unsettled.lock().possibly_stalled_queues();
         let brokers = BTreeSet::from_iter(suspects.iter().map(|queue| queue.broker_name.clone()));
         let answers = brokers.into_iter().map(|broker| async move {
-            // The sources report a broker that does not answer.
-            let group = ask(membership, &broker).await.unwrap_or_default();
+            // Ignore errors: the fetch requests already report an unreachable broker.
+            let group = fetch_group_state(membership, &broker)
+                .await
+                .unwrap_or_default();
             (broker, group)
         });
         let groups = BTreeMap::from_iter(join_all(answers).await);
-        let mut former = std::mem::take(&mut indicators);
+        let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
             let group = &groups[&queue.broker_name];
             let received = group
                 .queues
                 .iter()
                 .find(|received| received.queue == *queue);
-            let progress = Progress {
+            let progress = QueueProgress {
                 oldest_offset: received.map(|received| received.oldest_offset),
                 is_ordered: asks_for_order || group.is_ordered,
             };
@@ -61,7 +66,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
                 continue;
             };
             let part = ConsumerPart::Queue((*queue).clone());
-            let indicator = former
+            let indicator = previous
                 .remove(&queue)
                 .unwrap_or_else(|| membership.health.indicator(part));
             indicator.report_failure(&error);
@@ -70,7 +75,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
     }
 }
 
-async fn ask(membership: &Membership, broker_name: &str) -> Result<GroupAtBroker> {
+async fn fetch_group_state(membership: &Membership, broker_name: &str) -> Result<GroupAtBroker> {
     let Membership { core, group, .. } = membership;
     let addr = core
         .routes

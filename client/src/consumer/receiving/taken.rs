@@ -1,32 +1,34 @@
-//! [`Taken`]: a message that was received, and what becomes of it.
+//! [`Taken`]: a message delivered in receive mode (RocketMQ's POP), with the methods that acknowledge, retry or reject
+//! it.
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::receipt::{Change, Receipt, Settler};
+use super::receipt::{Receipt, Settler, VisibilityChange};
 use crate::Delivery;
 use crate::consumer::budget::MemoryCharge;
 use crate::error::Result;
 
-/// A message from a [`Receiver`](crate::Receiver). The group does not get it again until its invisible time ends, or at all once it is
-/// acknowledged.
+/// A message from a [`Receiver`](crate::Receiver). The broker hides it from the group for its *invisible time*, and
+/// then redelivers it unless it was acknowledged.
 ///
-/// Each call returns when the broker has made it durable, and is repeated for up to 30 s during a failover. It fails with
-/// [`Error::StaleReceipt`](crate::Error::StaleReceipt) if the message was handed out again meanwhile.
+/// Each method returns when the broker has made the change durable, and retries for up to 30 s during a failover. It
+/// fails with [`Error::StaleReceipt`](crate::Error::StaleReceipt) if the message has been redelivered meanwhile.
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Taken {
     settler: Arc<Settler>,
     delivery: Delivery,
     receipt: Receipt,
+    /// Counts the body against the consumer's memory budget.
     _charge: MemoryCharge,
 }
 
 impl Taken {
     pub(super) fn new(settler: Arc<Settler>, delivery: Delivery, receipt: Receipt) -> Self {
         settler.held.fetch_add(1, Ordering::Relaxed);
-        settler.unsettled.lock().received(
+        settler.unsettled.lock().record_received(
             &receipt.queue,
             receipt.offset,
             receipt.pop_time,
@@ -44,33 +46,33 @@ impl Taken {
         &self.receipt
     }
 
-    /// The message was consumed. After `Ok` it never comes again.
+    /// Acknowledges the message. After `Ok` it is never redelivered.
     pub async fn ack(&self) -> Result<()> {
         self.settler.acknowledge(vec![&self.receipt]).await
     }
 
-    /// It has failed, and comes again after the pause of the group's retry policy. After its last attempt it becomes a dead letter
-    /// instead, with the text of [`explain`](Delivery::explain).
+    /// Marks the message as failed, to be redelivered after the delay of the group's retry policy. After its last
+    /// attempt it becomes a dead letter instead, with the text given to [`explain`](Delivery::explain).
     pub async fn retry(&self) -> Result<()> {
-        self.change(Change::Retry).await
+        self.change(VisibilityChange::Retry).await
     }
 
-    /// As [`retry`](Self::retry), after this time: 12 hours at most.
+    /// As [`retry`](Self::retry), with this delay: 12 hours at most.
     pub async fn retry_after(&self, delay: Duration) -> Result<()> {
-        self.change(Change::RetryAfter(delay)).await
+        self.change(VisibilityChange::RetryAfter(delay)).await
     }
 
-    /// Makes it a dead letter at once.
+    /// Makes the message a dead letter at once.
     pub async fn reject(&self) -> Result<()> {
-        self.change(Change::Reject).await
+        self.change(VisibilityChange::Reject).await
     }
 
-    /// Its invisible time now ends after this time: 12 hours at most. The broker no longer renews it.
+    /// Makes the invisible time end `time` from now: 12 hours at most. The broker stops renewing it automatically.
     pub async fn extend(&self, time: Duration) -> Result<()> {
-        self.change(Change::Extend(time)).await
+        self.change(VisibilityChange::Extend(time)).await
     }
 
-    pub(super) async fn change(&self, change: Change) -> Result<()> {
+    pub(super) async fn change(&self, change: VisibilityChange) -> Result<()> {
         self.settler
             .change(&self.receipt, change, self.new_error())
             .await
@@ -81,7 +83,7 @@ impl Drop for Taken {
     fn drop(&mut self) {
         self.settler.held.fetch_sub(1, Ordering::Relaxed);
         let (receipt, mut unsettled) = (&self.receipt, self.settler.unsettled.lock());
-        unsettled.dropped(&receipt.queue, receipt.offset, receipt.pop_time);
+        unsettled.record_dropped(&receipt.queue, receipt.offset, receipt.pop_time);
     }
 }
 

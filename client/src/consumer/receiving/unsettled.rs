@@ -1,4 +1,5 @@
-//! The messages that this member has received and has neither acknowledged nor rejected.
+//! Tracks the messages that a consumer in receive mode (RocketMQ's POP) has received but neither acknowledged nor
+//! rejected, in order to detect stalled queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,30 +11,30 @@ use tokio::time::Instant;
 use crate::consumer::health::{STALLED_AFTER, STALLED_AFTER_FAILURES};
 use crate::error::Error;
 
-/// By queue and offset.
+/// The tracked messages, by queue and offset.
 #[derive(Default)]
-pub(super) struct Unsettled(BTreeMap<Arc<MessageQueue>, BTreeMap<i64, Entry>>);
+pub(super) struct UnsettledMessages(BTreeMap<Arc<MessageQueue>, BTreeMap<i64, Entry>>);
 
 struct Entry {
-    custody: Custody,
-    received: Instant,
-    /// Includes the attempts of other members, and those whose invisible time has ended.
+    state: DeliveryState,
+    received_at: Instant,
+    /// The number of failed deliveries, including those to other members and those that timed out.
     failures: i32,
     last_error: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Custody {
-    /// The application has the delivery of this time.
+enum DeliveryState {
+    /// The application holds the message. `pop_time` distinguishes this delivery from others of the same message.
     Held { pop_time: i64 },
     /// The application has dropped the message, which the broker still hides.
     Dropped,
-    /// The broker will deliver it again, to any member.
+    /// The message was returned to the broker, which will redeliver it to any member.
     Returned,
 }
 
-/// What a broker says about the group in one queue.
-pub(super) struct Progress {
+/// The group's progress in one queue, as reported by the broker.
+pub(super) struct QueueProgress {
     /// The first message that is not acknowledged. `None` if the broker does not say.
     pub(super) oldest_offset: Option<i64>,
     pub(super) is_ordered: bool,
@@ -45,20 +46,21 @@ impl Entry {
     }
 
     fn is_overdue(&self) -> bool {
-        self.custody != Custody::Returned && self.received.elapsed() >= STALLED_AFTER
+        self.state != DeliveryState::Returned && self.received_at.elapsed() >= STALLED_AFTER
     }
 
-    /// Another member or an operator may have settled a message that the application no longer holds.
-    fn may_hold_up(&self, offset: i64, progress: &Progress) -> bool {
-        match (self.custody, progress.oldest_offset) {
-            (Custody::Held { .. }, _) => true,
-            (Custody::Returned, _) if !progress.is_ordered => false,
+    /// Whether the message may still block its queue. Once the application no longer holds it, another member or an
+    /// operator may have acknowledged or skipped it.
+    fn may_block_queue(&self, offset: i64, progress: &QueueProgress) -> bool {
+        match (self.state, progress.oldest_offset) {
+            (DeliveryState::Held { .. }, _) => true,
+            (DeliveryState::Returned, _) if !progress.is_ordered => false,
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
-            _ => self.received.elapsed() < STALLED_AFTER,
+            _ => self.received_at.elapsed() < STALLED_AFTER,
         }
     }
 
-    fn stall_reason(&self, progress: &Progress) -> Option<String> {
+    fn stall_reason(&self, progress: &QueueProgress) -> Option<String> {
         if progress.is_ordered && self.keeps_failing() {
             let error = self
                 .last_error
@@ -66,16 +68,16 @@ impl Entry {
                 .unwrap_or("the application gave no reason");
             return Some(format!("it has failed {} times: {error}", self.failures));
         }
-        let reason = match self.custody {
-            Custody::Dropped => "the application has dropped it without ack, retry or reject",
+        let reason = match self.state {
+            DeliveryState::Dropped => "the application has dropped it without ack, retry or reject",
             _ => "the application has not finished it",
         };
         self.is_overdue().then(|| reason.to_owned())
     }
 }
 
-impl Unsettled {
-    pub(super) fn received(
+impl UnsettledMessages {
+    pub(super) fn record_received(
         &mut self,
         queue: &Arc<MessageQueue>,
         offset: i64,
@@ -84,8 +86,8 @@ impl Unsettled {
     ) {
         let entries = self.0.entry(queue.clone()).or_default();
         let entry = Entry {
-            custody: Custody::Held { pop_time },
-            received: Instant::now(),
+            state: DeliveryState::Held { pop_time },
+            received_at: Instant::now(),
             failures,
             last_error: entries
                 .remove(&offset)
@@ -104,31 +106,31 @@ impl Unsettled {
         }
     }
 
-    pub(super) fn failed(&mut self, queue: &MessageQueue, offset: i64, error: Option<&str>) {
+    pub(super) fn record_failed(&mut self, queue: &MessageQueue, offset: i64, error: Option<&str>) {
         if let Some(entry) = self.entry(queue, offset) {
             entry.failures = entry.failures.saturating_add(1);
             entry.last_error = error.map(error_text);
         }
-        self.returned(queue, offset);
+        self.record_returned(queue, offset);
     }
 
-    pub(super) fn returned(&mut self, queue: &MessageQueue, offset: i64) {
+    pub(super) fn record_returned(&mut self, queue: &MessageQueue, offset: i64) {
         match self.entry(queue, offset) {
-            Some(entry) if entry.keeps_failing() => entry.custody = Custody::Returned,
+            Some(entry) if entry.keeps_failing() => entry.state = DeliveryState::Returned,
             _ => self.forget(queue, offset),
         }
     }
 
-    pub(super) fn dropped(&mut self, queue: &MessageQueue, offset: i64, pop_time: i64) {
+    pub(super) fn record_dropped(&mut self, queue: &MessageQueue, offset: i64, pop_time: i64) {
         if let Some(entry) = self.entry(queue, offset)
-            && entry.custody == (Custody::Held { pop_time })
+            && entry.state == (DeliveryState::Held { pop_time })
         {
-            entry.custody = Custody::Dropped;
+            entry.state = DeliveryState::Dropped;
         }
     }
 
     /// The queues that may be stalled.
-    pub(super) fn suspects(&mut self) -> Vec<Arc<MessageQueue>> {
+    pub(super) fn possibly_stalled_queues(&mut self) -> Vec<Arc<MessageQueue>> {
         self.0.retain(|_, entries| !entries.is_empty());
         let is_suspect = |entry: &Entry| entry.keeps_failing() || entry.is_overdue();
         let suspects = self
@@ -138,14 +140,15 @@ impl Unsettled {
         suspects.map(|(queue, _)| queue.clone()).collect()
     }
 
-    /// Forgets the messages that hold up nothing, and describes the first one that is stuck.
+    /// Forgets the messages that no longer block the queue, and returns an `Error::Stalled` for the first stuck
+    /// message.
     pub(super) fn find_stall(
         &mut self,
         queue: &MessageQueue,
-        progress: &Progress,
+        progress: &QueueProgress,
     ) -> Option<Error> {
         let entries = self.0.get_mut(queue)?;
-        entries.retain(|offset, entry| entry.may_hold_up(*offset, progress));
+        entries.retain(|offset, entry| entry.may_block_queue(*offset, progress));
         entries.iter().find_map(|(offset, entry)| {
             Some(Error::Stalled {
                 reason: entry.stall_reason(progress)?,
