@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::core::{Core, header_of};
 use crate::effects::Effects;
 use crate::error::{Error, Result};
-use crate::producer::has_moved;
+use crate::producer::is_master_change;
 
 /// Before a recall is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -87,7 +87,7 @@ impl Core {
             match result {
                 Err(error)
                     if Instant::now() + PAUSE < deadline
-                        && (has_moved(&error)
+                        && (is_master_change(&error)
                             || matches!(error, Error::Call(_) | Error::BrokerNotFound { .. })) =>
                 {
                     tokio::time::sleep(PAUSE).await;

@@ -87,7 +87,7 @@ impl Tracer {
         )
         .timeout(TIMEOUT)
         .max_message_size(MAX_MESSAGE)
-        .make(None)?;
+        .build_with_tracer(None)?;
         let (items, waiting) = mpsc::channel(QUEUE);
         tokio::spawn(send(producer, topic.clone(), waiting));
         Ok(Arc::new(Self {

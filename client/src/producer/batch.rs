@@ -1,4 +1,4 @@
-//! Batches: several messages in one request. `batcher` collects messages by time and size.
+//! Validates and encodes several messages as one batch request, and splits lists of messages that exceed a size limit.
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
@@ -8,13 +8,13 @@ use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 
 use super::outgoing::Outgoing;
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
 /// An estimate of the bytes that this library's own properties add to a message.
-const OWN_PROPERTIES: usize = 96;
+const SYSTEM_PROPERTIES_BYTES: usize = 96;
 
 /// Divides messages into batches of up to `max_bytes` and keeps their order. A message that is larger gets a batch of
 /// its own.
@@ -22,7 +22,7 @@ pub fn split_batch(messages: Vec<Message>, max_bytes: usize) -> Vec<Vec<Message>
     let mut batches: Vec<Vec<Message>> = Vec::new();
     let mut bytes = 0;
     for message in messages {
-        let len = size(&message);
+        let len = estimated_size(&message);
         match batches.last_mut() {
             Some(batch) if bytes + len <= max_bytes => batch.push(message),
             _ => {
@@ -36,17 +36,17 @@ pub fn split_batch(messages: Vec<Message>, max_bytes: usize) -> Vec<Vec<Message>
 }
 
 /// The approximate size of a message in a batch.
-pub(super) fn size(message: &Message) -> usize {
-    BATCH_RECORD_OVERHEAD + message.body.len() + message.properties_len() + OWN_PROPERTIES
+pub(super) fn estimated_size(message: &Message) -> usize {
+    BATCH_RECORD_OVERHEAD + message.body.len() + message.properties_len() + SYSTEM_PROPERTIES_BYTES
 }
 
 impl Outgoing {
     /// Checks and encodes messages as one batch.
-    pub(crate) fn batch(producer: &Shared, messages: Vec<Message>) -> Result<Self> {
+    pub(crate) fn batch(producer: &ProducerState, messages: Vec<Message>) -> Result<Self> {
         let Some(first) = messages.first() else {
             return Err(Error::invalid("batch", "it has no message"));
         };
-        let (first_topic, waits) = (first.topic.clone(), first.waits());
+        let (first_topic, waits_for_store) = (first.topic.clone(), first.waits());
         let dedup_id = messages
             .iter()
             .find_map(Message::given_dedup_id)
@@ -61,11 +61,11 @@ impl Outgoing {
             return Err(refuse("a batch cannot be sent to a retry topic".to_owned()));
         }
         let now = now_ms();
-        let mut body = BytesMut::with_capacity(messages.iter().map(size).sum());
+        let mut body = BytesMut::with_capacity(messages.iter().map(estimated_size).sum());
         let mut keys = String::with_capacity(messages.len() * (MAX_ID_LEN + 1));
         for mut message in messages {
-            producer.complete(&mut message);
-            if message.topic != first_topic || message.waits() != waits {
+            producer.add_producer_properties(&mut message);
+            if message.topic != first_topic || message.waits() != waits_for_store {
                 return Err(refuse(
                     "all messages of a batch must have the same topic and the same setting for waiting until they are stored".to_owned(),
                 ));
@@ -102,20 +102,28 @@ impl Outgoing {
         }
         Ok(Self {
             dedup_id,
-            ..Self::records(topic, waits, body.freeze(), keys)
+            ..Self::from_records(topic, waits_for_store, body.freeze(), keys)
         })
     }
 
     /// A batch whose records are already encoded, and whose unique keys are joined by `,`.
-    pub(super) fn records(topic: String, waits: bool, body: Bytes, unique_keys: String) -> Self {
+    pub(super) fn from_records(
+        topic: String,
+        waits_for_store: bool,
+        body: Bytes,
+        unique_keys: String,
+    ) -> Self {
         let mut properties = PropertiesBuf::new();
-        properties.push(property::WAIT, if waits { "true" } else { "false" });
+        properties.push(
+            property::WAIT,
+            if waits_for_store { "true" } else { "false" },
+        );
         Self {
             code: request::SEND_BATCH_MESSAGE,
             properties,
             body,
             unique_keys,
-            batch: true,
+            is_batch: true,
             topic,
             ..Self::default()
         }
@@ -134,7 +142,7 @@ mod tests {
         assert!(
             batches
                 .iter()
-                .all(|batch| batch.iter().map(size).sum::<usize>() <= 1000)
+                .all(|batch| batch.iter().map(estimated_size).sum::<usize>() <= 1000)
         );
         assert_eq!(batches.concat(), messages);
         assert_eq!(

@@ -1,5 +1,7 @@
-//! Collects messages into batches by size, number and time. Each message is encoded directly into the open batch of
-//! its topic, and its sender waits for the result of the whole batch.
+//! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic,
+//! and its sender waits for the result of the whole batch. A batch is sent when it reaches its size, count or linger
+//! limit. Messages that wait for flush and replication (`waits_for_store`) are batched separately from those that do
+//! not.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -21,65 +23,66 @@ use tokio::time::Instant;
 use super::batching::Batching;
 use super::fast_path::{FastSend, PROPERTIES};
 use super::open_batches::{
-    Batch, BatchReceipt, Batcher, FullBatch, OpenBatches, Outcome, SPARE, Topic,
+    Batch, BatchOutcome, BatchReceipt, Batcher, FullBatch, MAX_POOLED_BUFFERS, OpenBatches,
+    TopicBatches,
 };
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::receipt::SendReceipt;
-use super::send::acquire;
-use super::shared::Shared;
+use super::send::acquire_within;
+use super::shared::ProducerState;
 use super::unique_key::UniqueKey;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
 /// The position of a message in a batch.
-struct Place {
-    outcome: Arc<Outcome>,
+struct BatchSlot {
+    outcome: Arc<BatchOutcome>,
     index: usize,
 }
 
 /// Starts the task that sends batches when they are due. It ends with the producer.
-pub(super) fn start(shared: &Arc<Shared>) {
+pub(super) fn start(shared: &Arc<ProducerState>) {
     if shared.batcher.is_some() {
-        let watching = shared.ending.clone();
-        let watching = watching.run_until_cancelled_owned(watch(shared.clone()));
-        shared.batching.spawn(async move {
-            watching.await;
+        let linger_task = shared.stopping.clone();
+        let linger_task = linger_task.run_until_cancelled_owned(send_due_batches(shared.clone()));
+        shared.batch_tasks.spawn(async move {
+            linger_task.await;
         });
     }
 }
 
 /// Sends the open batches. Later messages are refused.
-pub(super) fn end(shared: &Arc<Shared>) {
-    shared.ending.cancel();
+pub(super) fn flush_and_close(shared: &Arc<ProducerState>) {
+    shared.stopping.cancel();
     if let Some(batcher) = &shared.batcher {
         let full = {
             let mut open = batcher.open.lock();
             open.closed = true;
             open.take(|_| true)
         };
-        batcher.room.close();
+        batcher.capacity.close();
         full.into_iter().for_each(|full| dispatch(shared, full));
     }
 }
 
-/// Adds a message to the open batch of its topic and waits for its receipt. Does nothing until it is polled. Not an
-/// `async fn`, for the reasons given at [`FastSend`].
+/// Adds a message to the open batch of its topic and waits for its receipt. Does nothing until it is polled. A
+/// hand-written future, so that callers can poll it by reference without an allocation.
 pub(super) struct BatchedSend<'p> {
-    shared: &'p Arc<Shared>,
+    shared: &'p Arc<ProducerState>,
     state: State<'p>,
 }
 
 enum State<'p> {
     New(Message),
-    Waiting(Place),
+    Waiting(BatchSlot),
     /// The message is sent without a batch, or waits for room in one.
     Slow(BoxFuture<'p, Result<SendReceipt>>),
     Done,
 }
 
 impl<'p> BatchedSend<'p> {
-    pub(super) fn new(shared: &'p Arc<Shared>, message: Message) -> Self {
+    pub(super) fn new(shared: &'p Arc<ProducerState>, message: Message) -> Self {
         Self {
             shared,
             state: State::New(message),
@@ -88,12 +91,16 @@ impl<'p> BatchedSend<'p> {
 
     fn begin(&self, mut message: Message) -> Result<State<'p>> {
         let shared = self.shared;
-        shared.complete(&mut message);
+        shared.add_producer_properties(&mut message);
         let batcher = match &shared.batcher {
-            Some(batcher) if message.may_be_batched() && !shared.may_have_home(&message) => batcher,
+            Some(batcher)
+                if message.may_be_batched() && !shared.may_need_dedup_routing(&message) =>
+            {
+                batcher
+            }
             _ => return Ok(State::Slow(Box::pin(FastSend::new(shared, message)))),
         };
-        match batcher.room.try_acquire() {
+        match batcher.capacity.try_acquire() {
             Ok(room) => {
                 room.forget();
                 Ok(State::Waiting(batcher.put(shared, message)?))
@@ -101,8 +108,8 @@ impl<'p> BatchedSend<'p> {
             Err(TryAcquireError::Closed) => Err(Error::Closed),
             Err(TryAcquireError::NoPermits) => Ok(State::Slow(Box::pin(async move {
                 batcher.wait_for_room(shared).await?;
-                let place = batcher.put(shared, message)?;
-                poll_fn(|cx| place.poll(cx)).await
+                let slot = batcher.put(shared, message)?;
+                poll_fn(|cx| slot.poll(cx)).await
             }))),
         }
     }
@@ -115,7 +122,7 @@ impl Future for BatchedSend<'_> {
         loop {
             match &mut self.state {
                 State::New(_) => {}
-                State::Waiting(place) => return place.poll(cx),
+                State::Waiting(slot) => return slot.poll(cx),
                 State::Slow(sending) => {
                     let result = ready!(sending.as_mut().poll(cx));
                     self.state = State::Done;
@@ -132,77 +139,77 @@ impl Future for BatchedSend<'_> {
 }
 
 impl Batcher {
-    /// `most` is the number of sends that may be in flight. As many messages may wait in batches, or two full batches
-    /// if that is more.
-    pub(super) fn new(batching: Batching, most: usize) -> Self {
-        let room = batching.max_messages.saturating_mul(2).max(most);
+    /// Creates a batcher that buffers up to `max_in_flight` messages, or two full batches if that is more.
+    pub(super) fn new(batching: Batching, max_in_flight: usize) -> Self {
+        let room = batching.max_messages.saturating_mul(2).max(max_in_flight);
         Self {
             batching,
             open: Mutex::default(),
-            room: Semaphore::new(room.min(Semaphore::MAX_PERMITS)),
+            capacity: Semaphore::new(room.min(Semaphore::MAX_PERMITS)),
             opened: Notify::new(),
-            spare: Mutex::default(),
+            buffer_pool: Mutex::default(),
         }
     }
 
     /// Keeps the buffer of a batch for reuse, if nothing refers to it any more.
-    fn give_back(&self, records: Bytes) {
+    fn recycle_buffer(&self, records: Bytes) {
         if let Ok(mut records) = records.try_into_mut() {
             records.clear();
-            let mut spare = self.spare.lock();
-            if spare.len() < SPARE {
+            let mut spare = self.buffer_pool.lock();
+            if spare.len() < MAX_POOLED_BUFFERS {
                 spare.push(records);
             }
         }
     }
 
-    async fn wait_for_room(&self, shared: &Arc<Shared>) -> Result<()> {
+    async fn wait_for_room(&self, shared: &Arc<ProducerState>) -> Result<()> {
         // Because there is no room, no message can join the open batches. So send them now.
         let full = self.open.lock().take(|_| true);
         full.into_iter().for_each(|full| dispatch(shared, full));
         let what = || "no batch was sent to make room for another message".to_owned();
-        let room = acquire(self.room.acquire(), shared.settings.timeout, what).await?;
+        let room = acquire_within(self.capacity.acquire(), shared.settings.timeout, what).await?;
         room.forget();
         Ok(())
     }
 
-    /// Adds a message to its batch. There must be room for it. Sends batches that are complete.
-    fn put(&self, shared: &Arc<Shared>, message: Message) -> Result<Place> {
-        let place = self.encode(shared, message);
-        place.inspect_err(|_| self.room.add_permits(1))
+    /// Adds a message to its batch, and sends the batches that are complete. The caller must have taken a `capacity`
+    /// permit, which is returned on failure.
+    fn put(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
+        let slot = self.encode(shared, message);
+        slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
-    fn encode(&self, shared: &Arc<Shared>, message: Message) -> Result<Place> {
-        // Checked here, so that a wrong message does not make its batch fail.
+    fn encode(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
+        // Validate here, so that an invalid message does not fail its whole batch.
         message.check_content(shared.settings.max_message_size)?;
         let key = UniqueKey::new(&shared.core, now_ms());
         PROPERTIES.with_borrow_mut(|properties| {
             properties.clear();
             message.put_properties(properties, key.as_str())?;
             let mut full = [None, None];
-            let place = self.join(shared, message, key, properties.as_str(), &mut full);
+            let slot = self.append(shared, message, key, properties.as_str(), &mut full);
             let full = full.into_iter().flatten();
             full.for_each(|full| dispatch(shared, full));
-            place
+            slot
         })
     }
 
     /// Adds a message and its properties text to the open batch. Batches that become complete are added to `full`.
-    fn join(
+    fn append(
         &self,
-        shared: &Shared,
+        shared: &ProducerState,
         message: Message,
         key: UniqueKey,
         properties: &str,
         full: &mut [Option<FullBatch>; 2],
-    ) -> Result<Place> {
+    ) -> Result<BatchSlot> {
         let Batching {
             max_bytes,
             max_messages,
             linger,
         } = self.batching;
         let len = BATCH_RECORD_OVERHEAD + message.body.len() + properties.len();
-        let waits = message.waits();
+        let waits_for_store = message.waits();
         let mut open = self.open.lock();
         if open.closed {
             return Err(Error::Closed);
@@ -210,43 +217,47 @@ impl Batcher {
         let [before, after] = full;
         let topic = open.topic(shared, &message.topic)?;
         if topic
-            .batch(waits)
+            .batch(waits_for_store)
             .is_some_and(|batch| batch.bytes + len > max_bytes)
         {
-            *before = topic.take(waits);
+            *before = topic.take(waits_for_store);
         }
-        let batch = &mut topic.batches[usize::from(waits)];
+        let batch = &mut topic.batches[usize::from(waits_for_store)];
         let batch = batch.get_or_insert_with(|| {
-            let records = self.spare.lock().pop().unwrap_or_default();
-            Batch::new(linger, records, topic.last_counts[usize::from(waits)])
+            let records = self.buffer_pool.lock().pop().unwrap_or_default();
+            Batch::new(
+                linger,
+                records,
+                topic.last_counts[usize::from(waits_for_store)],
+            )
         });
-        let place = batch.put(message, key, properties, len, max_bytes)?;
+        let slot = batch.put(message, key, properties, len, max_bytes)?;
         if batch.count >= max_messages || batch.bytes >= max_bytes {
-            *after = topic.take(waits);
-        } else if !open.watched {
-            open.watched = true;
+            *after = topic.take(waits_for_store);
+        } else if !open.is_timer_armed {
+            open.is_timer_armed = true;
             self.opened.notify_one();
         }
-        Ok(place)
+        Ok(slot)
     }
 }
 
 impl OpenBatches {
-    fn topic(&mut self, shared: &Shared, name: &str) -> Result<&mut Topic> {
+    fn topic(&mut self, shared: &ProducerState, name: &str) -> Result<&mut TopicBatches> {
         if !self.topics.contains_key(name) {
-            let topic = Topic::new(shared, name)?;
+            let topic = TopicBatches::new(shared, name)?;
             self.topics.insert(name.to_owned(), topic);
         }
         self.topics.get_mut(name).ok_or(Error::Closed)
     }
 
-    /// Removes the batches that `which` selects.
-    fn take(&mut self, which: impl Fn(&Batch) -> bool) -> Vec<FullBatch> {
+    /// Removes the batches that `predicate` selects.
+    fn take(&mut self, predicate: impl Fn(&Batch) -> bool) -> Vec<FullBatch> {
         let mut full = Vec::new();
         for topic in self.topics.values_mut() {
-            for waits in [false, true] {
-                if topic.batch(waits).is_some_and(&which) {
-                    full.extend(topic.take(waits));
+            for waits_for_store in [false, true] {
+                if topic.batch(waits_for_store).is_some_and(&predicate) {
+                    full.extend(topic.take(waits_for_store));
                 }
             }
         }
@@ -254,7 +265,7 @@ impl OpenBatches {
     }
 
     /// The time at which the first batch is due.
-    fn due(&self) -> Option<Instant> {
+    fn earliest_due(&self) -> Option<Instant> {
         let batches = self
             .topics
             .values()
@@ -263,8 +274,8 @@ impl OpenBatches {
     }
 }
 
-impl Topic {
-    fn new(shared: &Shared, topic: &str) -> Result<Self> {
+impl TopicBatches {
+    fn new(shared: &ProducerState, topic: &str) -> Result<Self> {
         name::check_topic(topic)?;
         let name = shared.core.wrap(topic);
         name::check_send_allowed(&name)?;
@@ -275,19 +286,19 @@ impl Topic {
         })
     }
 
-    fn batch(&self, waits: bool) -> Option<&Batch> {
-        self.batches[usize::from(waits)].as_ref()
+    fn batch(&self, waits_for_store: bool) -> Option<&Batch> {
+        self.batches[usize::from(waits_for_store)].as_ref()
     }
 
     /// Removes the open batch.
-    fn take(&mut self, waits: bool) -> Option<FullBatch> {
+    fn take(&mut self, waits_for_store: bool) -> Option<FullBatch> {
         // The batch is empty if its first message could not be encoded.
-        let batch = self.batches[usize::from(waits)].take();
+        let batch = self.batches[usize::from(waits_for_store)].take();
         let batch = batch.filter(|batch| batch.count > 0)?;
-        self.last_counts[usize::from(waits)] = batch.count;
+        self.last_counts[usize::from(waits_for_store)] = batch.count;
         Some(FullBatch {
             topic: self.name.clone(),
-            waits,
+            waits_for_store,
             batch,
         })
     }
@@ -298,18 +309,18 @@ impl Batch {
     fn new(linger: Duration, records: BytesMut, expected: usize) -> Self {
         let now = Instant::now();
         Self {
-            // As good as never.
+            // On overflow, use a deadline that is effectively never reached.
             due: now
                 .checked_add(linger)
                 .unwrap_or(now + Duration::from_secs(1 << 30)),
-            alone: None,
+            only_message: None,
             records,
             keys: String::with_capacity(expected * (MAX_ID_LEN + 1)),
             count: 0,
             bytes: 0,
-            outcome: Arc::new(Outcome {
+            outcome: Arc::new(BatchOutcome {
                 result: OnceLock::new(),
-                waiting: Mutex::new(Vec::with_capacity(expected)),
+                wakers: Mutex::new(Vec::with_capacity(expected)),
             }),
         }
     }
@@ -322,7 +333,7 @@ impl Batch {
         properties: &str,
         len: usize,
         max_bytes: usize,
-    ) -> Result<Place> {
+    ) -> Result<BatchSlot> {
         // A message that fills the batch is sent alone, and then needs no record.
         if len < max_bytes {
             let record = BatchRecord {
@@ -341,10 +352,10 @@ impl Batch {
             }
             self.keys.push_str(key.as_str());
         }
-        self.alone = (self.count == 0).then_some((message, key));
+        self.only_message = (self.count == 0).then_some((message, key));
         self.count += 1;
         self.bytes += len;
-        Ok(Place {
+        Ok(BatchSlot {
             outcome: self.outcome.clone(),
             index: self.count - 1,
         })
@@ -352,7 +363,7 @@ impl Batch {
 }
 
 /// Sends batches when they are due.
-async fn watch(shared: Arc<Shared>) {
+async fn send_due_batches(shared: Arc<ProducerState>) {
     let Some(batcher) = &shared.batcher else {
         return;
     };
@@ -361,15 +372,15 @@ async fn watch(shared: Arc<Shared>) {
             let mut open = batcher.open.lock();
             let now = Instant::now();
             let full = open.take(|batch| batch.due <= now);
-            let next = open.due();
-            open.watched = next.is_some();
+            let next = open.earliest_due();
+            open.is_timer_armed = next.is_some();
             (full, next)
         };
         full.into_iter().for_each(|full| dispatch(&shared, full));
         match next {
             Some(due) => tokio::time::sleep_until(due).await,
             None => {
-                batcher.spare.lock().clear();
+                batcher.buffer_pool.lock().clear();
                 batcher.opened.notified().await;
             }
         }
@@ -377,60 +388,62 @@ async fn watch(shared: Arc<Shared>) {
 }
 
 /// Sends a batch in the background, so that its messages are sent even if nobody waits for their receipts any more.
-fn dispatch(shared: &Arc<Shared>, full: FullBatch) {
+fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
     // Requested here and not in the task: tasks start in any order, but batches that wait for a permit must leave in the
     // order in which they were completed.
     let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
-    let at_once = permit.as_mut().now_or_never();
+    let immediate = permit.as_mut().now_or_never();
     let permit = async move {
-        match at_once {
+        match immediate {
             Some(permit) => permit,
             None => permit.await,
         }
     };
     let sending = send_full(shared.clone(), full, permit);
-    shared.batching.spawn_on(sending, &shared.core.runtime);
+    shared.batch_tasks.spawn_on(sending, &shared.core.runtime);
 }
 
 async fn send_full(
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
     full: FullBatch,
     permit: impl Future<Output = std::result::Result<OwnedSemaphorePermit, AcquireError>>,
 ) {
     let FullBatch {
         topic,
-        waits,
+        waits_for_store,
         batch,
     } = full;
     // If the runtime ends, this is dropped and reports an error.
-    let report = Report(batch.outcome);
-    let (begun, timeout) = (Instant::now(), shared.settings.timeout);
-    let permit = acquire(permit, timeout, || shared.all_in_flight()).await;
+    let reporter = ResultReporter(batch.outcome);
+    let (started, timeout) = (Instant::now(), shared.settings.timeout);
+    let permit = acquire_within(permit, timeout, || shared.permit_timeout_text()).await;
     if let Some(batcher) = &shared.batcher {
-        batcher.room.add_permits(batch.count);
+        batcher.capacity.add_permits(batch.count);
     }
     let outgoing = permit.and_then(|permit| {
-        let outgoing = match batch.alone {
+        let outgoing = match batch.only_message {
             Some((message, key)) => Outgoing::with_key(&shared, message, key.as_str().to_owned())?,
-            None => Outgoing::records(topic, waits, batch.records.freeze(), batch.keys),
+            None => {
+                Outgoing::from_records(topic, waits_for_store, batch.records.freeze(), batch.keys)
+            }
         };
         Ok((permit, outgoing))
     });
     let result = match outgoing {
         Ok((_permit, outgoing)) => {
-            let sending = shared.send_begun(&outgoing, Target::Any, begun, timeout);
+            let sending = shared.send_with_permit(&outgoing, SendTarget::Any, started, timeout);
             let result = sending.await;
-            if let (Some(batcher), true) = (&shared.batcher, outgoing.batch) {
-                batcher.give_back(outgoing.body);
+            if let (Some(batcher), true) = (&shared.batcher, outgoing.is_batch) {
+                batcher.recycle_buffer(outgoing.body);
             }
             result
         }
         Err(error) => Err(error),
     };
-    report.send(result.map(|all| BatchReceipt::new(all, batch.count)));
+    reporter.send(result.map(|all| BatchReceipt::new(all, batch.count)));
 }
 
-impl Place {
+impl BatchSlot {
     fn receipt(&self) -> Option<Result<SendReceipt>> {
         match self.outcome.result.get()? {
             Ok(parts) => Some(Ok(parts.receipt(self.index))),
@@ -442,7 +455,7 @@ impl Place {
         if let Some(receipt) = self.receipt() {
             return Poll::Ready(receipt);
         }
-        let mut waiting = self.outcome.waiting.lock();
+        let mut waiting = self.outcome.wakers.lock();
         // The receipt may have arrived before the lock was taken.
         if let Some(receipt) = self.receipt() {
             return Poll::Ready(receipt);
@@ -458,19 +471,19 @@ impl Place {
 }
 
 /// Reports the result of a batch to the tasks that wait for it.
-struct Report(Arc<Outcome>);
+struct ResultReporter(Arc<BatchOutcome>);
 
-impl Report {
+impl ResultReporter {
     fn send(&self, result: Result<BatchReceipt>) {
         if self.0.result.set(result).is_err() {
             return;
         }
-        let waiting = std::mem::take(&mut *self.0.waiting.lock());
+        let waiting = std::mem::take(&mut *self.0.wakers.lock());
         waiting.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
-impl Drop for Report {
+impl Drop for ResultReporter {
     fn drop(&mut self) {
         if self.0.result.get().is_none() {
             self.send(Err(Error::Closed));

@@ -1,4 +1,4 @@
-//! The limits of a batch.
+//! `Batching`: the size, count and linger limits of a producer's automatic batching.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ pub struct Batching {
     /// Bytes of all records: bodies, properties, and 22 bytes for each message. A message that reaches this limit
     /// alone is sent alone.
     pub max_bytes: usize,
-    /// Messages.
+    /// Maximum number of messages in a batch.
     pub max_messages: usize,
-    /// Age of the first message.
+    /// How long the first message of a batch may wait for more messages.
     pub linger: Duration,
 }
 

@@ -12,14 +12,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::batching::Batching;
-use super::contained_hook::ContainedHook;
+use super::contained_hook::PanicSafeHook;
 use super::handle::Producer;
-use super::lane_table::Lanes;
 use super::open_batches::Batcher;
-use super::queue_choice::QueueChoice;
+use super::pending_queues::PendingQueues;
+use super::queue_choice::QueueSelector;
 use super::settings::Settings;
-use super::shared::Shared;
-use super::transaction_state::{Checker, TransactionState};
+use super::shared::ProducerState;
+use super::transaction_state::{TransactionChecker, TransactionState};
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
@@ -29,8 +29,8 @@ use crate::shutdown::Shutdown;
 use crate::time_limits;
 use crate::trace::{Kind, Tracer};
 
-/// How many transaction checks run at the same time. The broker repeats those that exceed it.
-const MAX_CHECKS: usize = 2000;
+/// Maximum number of concurrent transaction checks. Further checks are ignored, and the broker repeats them.
+const MAX_TRANSACTION_CHECKS: usize = 2000;
 
 impl Settings {
     /// Refuses values that cannot work, and replaces those that mean "no limit" by ones that cannot overflow.
@@ -74,7 +74,7 @@ pub struct ProducerBuilder {
     /// Whether the application has asked for compression, instead of leaving the default.
     wants_compression: bool,
     avoid_slow_brokers: bool,
-    checker: Option<Checker>,
+    checker: Option<TransactionChecker>,
     hooks: Vec<Arc<dyn SendHook>>,
     trace: Option<String>,
 }
@@ -123,9 +123,9 @@ impl ProducerBuilder {
         self
     }
 
-    /// Time limit of one attempt. By default an attempt may take all the remaining time, unless the send can go to
-    /// another broker: then it leaves the first that is silent for a third of [`timeout`](Self::timeout), or for 30 s.
-    /// That broker may still store its copy. `Duration::MAX` turns this off.
+    /// Timeout of one attempt. By default an attempt may take all the remaining time, unless the send can go to another
+    /// broker: then it fails over, once, after a third of [`timeout`](Self::timeout) or 30 s, whichever is less. The
+    /// first broker may still store its copy. `Duration::MAX` turns this off.
     ///
     /// After a timeout, sends that may choose their broker avoid that one until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
@@ -133,8 +133,9 @@ impl ProducerBuilder {
         self
     }
 
-    /// How many further attempts follow one that may have reached a broker: 2 by default. Attempts that certainly
-    /// reached no broker, or one in whose place another is or becomes master, are repeated until the time limit.
+    /// Maximum number of retries after attempts that may have reached a broker: 2 by default. Attempts that certainly
+    /// reached no broker, or were refused because the master is changing, do not count, and are repeated until the
+    /// timeout.
     pub fn retries(mut self, retries: u32) -> Self {
         self.settings.retries = retries;
         self
@@ -181,8 +182,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// How many sends may wait for their answers at the same time: 4096 by default. Further ones wait. A batch counts
-    /// as one send. As many messages, or two full batches if that is more, may wait in batches.
+    /// Maximum number of sends awaiting an answer: 4096 by default. Further sends wait. A batch counts as one send. The
+    /// same number limits the messages buffered for batching, but two full batches always fit.
     pub fn max_in_flight(mut self, sends: u32) -> Self {
         self.settings.max_in_flight = sends;
         self
@@ -224,7 +225,7 @@ impl ProducerBuilder {
     /// Adds a hook. Hooks run in the order in which they were added. A panic in a hook is logged; one in
     /// [`before`](SendHook::before) also fails the send with [`Error::Forbidden`].
     pub fn hook(mut self, hook: impl SendHook + 'static) -> Self {
-        self.hooks.push(Arc::new(ContainedHook(hook)));
+        self.hooks.push(Arc::new(PanicSafeHook(hook)));
         self
     }
 
@@ -247,10 +248,10 @@ impl ProducerBuilder {
             Some(topic) => Some(Tracer::start(&self.core, &group, Kind::Produce, &topic)?),
             None => None,
         };
-        self.make(tracer)
+        self.build_with_tracer(tracer)
     }
 
-    pub(crate) fn make(mut self, tracer: Option<Arc<Tracer>>) -> Result<Producer> {
+    pub(crate) fn build_with_tracer(mut self, tracer: Option<Arc<Tracer>>) -> Result<Producer> {
         let group = self.core.wrap(&self.group);
         name::check_group(&group)?;
         if group == name::DEFAULT_PRODUCER_GROUP {
@@ -260,8 +261,8 @@ impl ProducerBuilder {
             ));
         }
         self.settings.check()?;
-        let mut lane_batching = self.settings.batching.unwrap_or_default();
-        lane_batching.max_bytes = lane_batching.max_bytes.min(self.settings.max_message_size);
+        let mut keyed_batching = self.settings.batching.unwrap_or_default();
+        keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
         match features.need(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
@@ -269,34 +270,37 @@ impl ProducerBuilder {
             _ => {}
         }
         let mut hooks = self.hooks;
-        hooks.extend(tracer.clone().map(|one| one as Arc<dyn SendHook>));
-        Producer::start(Arc::new(Shared {
+        hooks.extend(tracer.clone().map(|tracer| tracer as Arc<dyn SendHook>));
+        Producer::start(Arc::new(ProducerState {
             hooks,
             tracer,
-            choice: QueueChoice::new(self.avoid_slow_brokers),
+            queue_selector: QueueSelector::new(self.avoid_slow_brokers),
             in_flight: Arc::new(Semaphore::new(self.settings.max_in_flight as usize)),
             topics: DashMap::new(),
             destinations: DashMap::new(),
-            checks: Arc::new(Semaphore::new(MAX_CHECKS)),
+            transaction_check_permits: Arc::new(Semaphore::new(MAX_TRANSACTION_CHECKS)),
             shutdown: Shutdown::default(),
-            hung: Arc::default(),
-            left: AtomicBool::new(false),
-            ending: CancellationToken::new(),
+            hung_brokers: Arc::default(),
+            has_left_group: AtomicBool::new(false),
+            stopping: CancellationToken::new(),
             batcher: self
                 .settings
                 .batching
                 .map(|batching| Batcher::new(batching, self.settings.max_in_flight as usize)),
-            lanes: Lanes::new(lane_batching, self.settings.max_in_flight as usize),
-            quota_lines: Default::default(),
-            batching: TaskTracker::new(),
+            pending_queues: PendingQueues::new(
+                keyed_batching,
+                self.settings.max_in_flight as usize,
+            ),
+            quota_wait_queues: Default::default(),
+            batch_tasks: TaskTracker::new(),
             core: self.core,
             group,
             settings: self.settings,
             delay_levels: DashMap::new(),
-            all_queues: DashMap::new(),
+            strict_order_queues: DashMap::new(),
             dedup_topics: Default::default(),
-            sends: Sends::default(),
-            checker: self.checker,
+            send_counters: Sends::default(),
+            transaction_checker: self.checker,
         }))
     }
 }

@@ -1,17 +1,17 @@
-//! Keeps the panics of a [`SendHook`] from the tasks that send.
+//! Wraps an application's [`SendHook`] so that its panics are caught and logged instead of ending the sending task.
 
 use crate::hooks::{SendHook, Sending, Sent, TransactionEnd};
 use crate::message::Message;
 use crate::panics::contain;
 
-pub(super) struct ContainedHook<H>(pub(super) H);
+pub(super) struct PanicSafeHook<H>(pub(super) H);
 
-impl<H: SendHook> SendHook for ContainedHook<H> {
+impl<H: SendHook> SendHook for PanicSafeHook<H> {
     fn properties(&self, message: &Message) -> Vec<(String, String)> {
         contain("SendHook::properties", || self.0.properties(message)).unwrap_or_default()
     }
 
-    /// A hook that panics has not allowed the send.
+    /// A panic counts as a veto of the send.
     fn before(&self, sending: &Sending<'_>) -> Result<(), String> {
         contain("SendHook::before", || self.0.before(sending))
             .map_err(|panic| format!("it panicked: {panic}"))?

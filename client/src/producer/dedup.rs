@@ -1,5 +1,6 @@
-//! Keeps all attempts to send a message at one broker set, if its topic has `dedup.window`. A set recognises only the repeats of
-//! messages that it has stored itself.
+//! The producer's part of deduplication, for topics with the attribute `dedup.window`. A broker set (a master and its
+//! slaves) recognises only duplicates of messages that it has stored itself. So all attempts of a send must go to one
+//! set, and all messages with the same `DEDUP_ID` to that id's *home* set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,60 +15,65 @@ use minimq_protocol::{Command, perm};
 use tokio::time::{Instant, timeout};
 
 use super::outgoing::Outgoing;
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::route::Route;
 
-/// How long a broker's answer about a topic is used.
-const VALID_FOR: Duration = Duration::from_secs(5);
-/// How long a send waits for that answer at most.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// How long a set that has left the route keeps its share of the ids. A proxy waits as long.
-const KEEPS_IDS_FOR: Duration = Duration::from_secs(600);
+/// How long to cache whether a topic has `dedup.window`.
+const CACHE_TTL: Duration = Duration::from_secs(5);
+/// Maximum time that a send waits for that lookup.
+const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
+/// How long a set that has left the route remains the home of its ids. The proxy uses the same time.
+const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 /// Whether the broker may have the message after an attempt with this error.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
-        // The first may come from a broker that has passed the send on. The second also stands for an unconfirmed receipt.
+        // `SYSTEM_ERROR` may come from a broker that has forwarded the send. `SYSTEM_BUSY` also stands for a message
+        // that was stored without confirmed flush or replication.
         (None, Some(code)) => [response::SYSTEM_ERROR, response::SYSTEM_BUSY].contains(&code),
         (None, None) => !error.never_sent(),
     }
 }
 
-impl Shared {
-    /// Whether a topic has `dedup.window`. While no broker answers, the last answer holds. `None` if there is none.
-    pub(super) async fn has_window(&self, topic: &str, deadline: Instant) -> Option<bool> {
-        let begun = Instant::now();
-        let known = self
+impl ProducerState {
+    /// Whether a topic has `dedup.window`. If no broker answers, returns the cached value, or `None` without one.
+    pub(super) async fn has_dedup_window(&self, topic: &str, deadline: Instant) -> Option<bool> {
+        let started = Instant::now();
+        let cached = self
             .dedup_topics
             .0
             .entry(topic.to_owned())
             .or_default()
             .clone();
-        let mut known = known.lock().await;
-        if known.valid_until.is_none_or(|until| until < begun) {
-            let wait = LONGEST_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
-            if let Ok(Some(has_window)) = timeout(wait, self.ask_for_window(topic)).await {
-                known.has_window = Some(has_window);
-                known.valid_until = Some(Instant::now() + VALID_FOR);
+        let mut cached = cached.lock().await;
+        if cached.valid_until.is_none_or(|until| until < started) {
+            let wait = MAX_LOOKUP_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2);
+            if let Ok(Some(has_window)) = timeout(wait, self.query_dedup_window(topic)).await {
+                cached.has_window = Some(has_window);
+                cached.valid_until = Some(Instant::now() + CACHE_TTL);
             } else {
-                // Sends that have waited together do not wait again, one after the other.
-                known.valid_until = Some(Instant::now());
+                // Let the sends that queued behind this failed lookup skip their own.
+                cached.valid_until = Some(Instant::now());
             }
         }
-        known.has_window
+        cached.has_window
     }
 
-    /// Takes the first answer of any broker of the topic, since the one that matters may just have failed.
-    async fn ask_for_window(&self, topic: &str) -> Option<bool> {
+    /// Asks all brokers of the topic and takes the first answer, since the send's own broker may have just failed.
+    async fn query_dedup_window(&self, topic: &str) -> Option<bool> {
         let route = self.core.routes.get(topic)?;
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", topic);
         let mut calls = FuturesUnordered::new();
         for set in &route.data.broker_datas {
             for addr in set.broker_addrs.values() {
-                calls.push(self.core.remoting.call(addr, request.clone(), LONGEST_WAIT));
+                calls.push(
+                    self.core
+                        .remoting
+                        .call(addr, request.clone(), MAX_LOOKUP_TIME),
+                );
             }
         }
         while let Some(answer) = calls.next().await {
@@ -90,13 +96,13 @@ impl Shared {
     }
 
     /// Whether a message may have to go to the set of its `DEDUP_ID`, and so cannot take the next queue or join a batch.
-    pub(super) fn may_have_home(&self, message: &Message) -> bool {
+    pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
         message.given_dedup_id().is_some()
             && self.may_reach_several_sets(&self.core.wrap(&message.topic))
     }
 
     /// A queue of the set that gets all messages with this `DEDUP_ID`, from any producer. `None`: any queue will do.
-    pub(super) async fn home_queue(
+    pub(super) async fn dedup_queue(
         &self,
         route: &Route,
         outgoing: &Outgoing,
@@ -107,13 +113,13 @@ impl Shared {
             return Ok(None);
         };
         if !self.may_reach_several_sets(topic)
-            || Box::pin(self.has_window(topic, deadline)).await != Some(true)
+            || Box::pin(self.has_dedup_window(topic, deadline)).await != Some(true)
         {
             return Ok(None);
         }
-        // A set keeps its ids while it is away.
-        let away = self.core.routes.missed_masters(topic, KEEPS_IDS_FOR);
-        let mut sets: BTreeSet<&str> = away.iter().map(String::as_str).collect();
+        // A set remains the home of its ids while it is temporarily down.
+        let absent = self.core.routes.missed_masters(topic, HOME_GRACE_PERIOD);
+        let mut sets: BTreeSet<&str> = absent.iter().map(String::as_str).collect();
         for set in &route.data.queue_datas {
             if perm::is_writable(set.perm) && set.write_queue_nums > 0 {
                 sets.insert(&set.broker_name);
@@ -125,7 +131,7 @@ impl Shared {
             return Ok(None);
         };
         let queue = self
-            .choice
+            .queue_selector
             .choose_among(topic, &route.writable, |broker| broker == home);
         queue
             .cloned()

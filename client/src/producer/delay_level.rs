@@ -7,20 +7,20 @@ use minimq_protocol::code::request;
 use minimq_protocol::delay_level::DelayLevels;
 
 use super::outgoing::Outgoing;
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::error::{Error, Result};
 
 /// The highest level of a broker whose `messageDelayLevel` is not set.
-pub(super) const DEFAULT_HIGHEST: i32 = 18;
+pub(super) const DEFAULT_MAX_LEVEL: i32 = 18;
 
 impl Outgoing {
-    /// Whether it has a delay that not every broker offers.
+    /// Whether the message has a delivery time or a delay level that not every broker supports.
     pub(super) fn needs_delay_check(&self) -> bool {
-        self.is_timed || self.delay_level > DEFAULT_HIGHEST
+        self.is_timed || self.delay_level > DEFAULT_MAX_LEVEL
     }
 }
 
-impl Shared {
+impl ProducerState {
     /// Refuses a message whose delay level the broker does not have. If the broker does not tell its levels, the
     /// message is accepted. A timed message is refused unless the broker has timers.
     pub(super) async fn check_delay_level(&self, addr: &str, outgoing: &Outgoing) -> Result<()> {
@@ -28,22 +28,27 @@ impl Shared {
             return self.core.check_timers(addr, &outgoing.topic).await;
         }
         let level = outgoing.delay_level;
-        let known = |highest: i32| level <= highest;
+        let is_supported = |highest: i32| level <= highest;
         // Levels above the known highest one are asked for again, because the broker may have been restarted with
         // more levels.
-        if known(DEFAULT_HIGHEST) || self.delay_levels.get(addr).is_some_and(|one| known(*one)) {
+        if is_supported(DEFAULT_MAX_LEVEL)
+            || self
+                .delay_levels
+                .get(addr)
+                .is_some_and(|max_level| is_supported(*max_level))
+        {
             return Ok(());
         }
         let request = Command::request(request::GET_BROKER_CONFIG);
         let timeout = self.core.settings.request_timeout;
         let highest = match self.core.call(addr, request, timeout).await {
-            Ok(answer) => highest(&answer.body).unwrap_or(i32::MAX),
+            Ok(answer) => parse_max_level(&answer.body).unwrap_or(i32::MAX),
             Err(Error::Refused { .. }) => i32::MAX,
             // The send will fail for the same reason.
             Err(_) => return Ok(()),
         };
         self.delay_levels.insert(addr.to_owned(), highest);
-        if known(highest) {
+        if is_supported(highest) {
             return Ok(());
         }
         Err(Error::Message {
@@ -56,7 +61,7 @@ impl Shared {
 }
 
 /// The highest level in a broker's settings, which are in properties format.
-fn highest(settings: &[u8]) -> Option<i32> {
+fn parse_max_level(settings: &[u8]) -> Option<i32> {
     let settings = String::from_utf8_lossy(settings);
     let key = "messageDelayLevel=";
     let levels = settings.lines().find_map(|line| line.strip_prefix(key))?;

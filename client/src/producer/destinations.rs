@@ -1,4 +1,5 @@
-//! The queues and connections of a topic, for the fast path.
+//! A producer's per-topic cache of queues, connections and request header templates. It lets the fast path of a send
+//! skip route lookups and most encoding.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -10,13 +11,15 @@ use minimq_remoting::Connection;
 
 /// The queues and connections for messages of a topic. Valid until a route, a connection or the set of hung brokers changes.
 pub(super) struct Destinations {
-    /// One a queue of the route, in order, without those of hung brokers.
+    /// One entry for each writable queue, in route order, except for the queues of hung brokers.
     pub(super) queues: Vec<Destination>,
+    /// The topic's round-robin counter.
     pub(super) counter: Arc<AtomicUsize>,
-    /// [`Shared::destination_changes`] when this was created.
-    pub(super) changes: u64,
+    /// The producer's count of route and hung-broker changes when this cache was built. The cache is stale once the
+    /// count differs.
+    pub(super) version: u64,
     /// Time limit of a first attempt.
-    pub(super) attempt_limit: Duration,
+    pub(super) attempt_timeout: Duration,
 }
 
 pub(super) struct Destination {

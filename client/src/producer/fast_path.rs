@@ -21,11 +21,11 @@ use tokio::time::Instant;
 
 use super::delay_level;
 use super::destinations::{Destination, Destinations};
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::quota::is_over_quota;
 use super::receipt::{SendReceipt, SendStatus};
-use super::send::Attempts;
-use super::shared::Shared;
+use super::send::SendAttempts;
+use super::shared::ProducerState;
 use super::unique_key::UniqueKey;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
@@ -38,21 +38,21 @@ thread_local! {
 
 impl Destinations {
     /// Returns `None` if the master of a queue is unknown or not connected, or if all are hung.
-    fn new(shared: &Shared, topic: &str) -> Option<Self> {
+    fn new(shared: &ProducerState, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;
-        let changes = shared.destination_changes();
+        let version = shared.destinations_version();
         let route = shared.core.routes.get(topic)?;
-        let answering = route
+        let responsive = route
             .writable
             .iter()
-            .filter(|queue| !shared.hung.contains(&queue.broker_name));
-        let first = answering.clone().next()?;
-        let may_move = shared.settings.retries > 0
+            .filter(|queue| !shared.hung_brokers.contains(&queue.broker_name));
+        let first = responsive.clone().next()?;
+        let can_fail_over = shared.settings.retries > 0
             && shared
-                .hung
+                .hung_brokers
                 .has_alternative(&route.writable, &first.broker_name);
-        let queues = answering.map(|queue| {
+        let queues = responsive.map(|queue| {
             let addr = route.broker(&queue.broker_name)?.get(&0)?;
             Some(Destination {
                 queue: queue.clone(),
@@ -72,26 +72,26 @@ impl Destinations {
         });
         Some(Self {
             queues: queues.collect::<Option<_>>()?,
-            counter: shared.choice.counter(topic),
-            changes,
-            attempt_limit: shared.attempt_limit(may_move, shared.settings.timeout),
+            counter: shared.queue_selector.counter(topic),
+            version,
+            attempt_timeout: shared.attempt_timeout(can_fail_over, shared.settings.timeout),
         })
     }
 }
 
-impl Shared {
+impl ProducerState {
     /// Grows whenever a route or the set of hung brokers changes.
-    fn destination_changes(&self) -> u64 {
-        self.core.routes.changes() + self.hung.changes()
+    fn destinations_version(&self) -> u64 {
+        self.core.routes.changes() + self.hung_brokers.changes()
     }
 
     /// The destinations of a topic, if all of them are known and connected.
     fn destinations(&self, topic: &str) -> Option<Arc<Destinations>> {
-        let changes = self.destination_changes();
-        if let Some(known) = self.destinations.get(topic)
-            && known.changes == changes
+        let version = self.destinations_version();
+        if let Some(cached) = self.destinations.get(topic)
+            && cached.version == version
         {
-            return Some(known.clone());
+            return Some(cached.clone());
         }
         // Only for topics whose routes are refreshed regularly.
         if !self.topics.contains_key(topic) {
@@ -104,25 +104,26 @@ impl Shared {
 
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
-            && self.choice.is_round_robin()
-            && !self.quota_lines.has_waiting_sends()
+            && self.queue_selector.is_round_robin()
+            && !self.quota_wait_queues.has_waiting_sends()
             && !message.has_reserved()
-            && message.delay_level <= delay_level::DEFAULT_HIGHEST
+            && message.delay_level <= delay_level::DEFAULT_MAX_LEVEL
             && message.body.len() < self.settings.compress_from
             && self.core.settings.namespace.is_empty()
-            && !self.may_have_home(message)
+            && !self.may_need_dedup_routing(message)
     }
 }
 
 /// A send. Does nothing until it is polled. Not an `async fn`, because callers may poll it by reference, for example
 /// in `tokio::select!`, and that should not need an allocation.
 pub(super) struct FastSend<'p> {
-    shared: &'p Shared,
+    shared: &'p ProducerState,
     state: State<'p>,
 }
 
 enum State<'p> {
-    /// The message is not sent yet. If it had to wait for a permit, the time since when is included.
+    /// The message is not sent yet. If it had to wait for an in-flight permit, the option has the start of the wait and
+    /// the permit.
     New(Message, Option<(Instant, SemaphorePermit<'p>)>),
     Sent(Attempt<'p>),
     Slow(BoxFuture<'p, Result<SendReceipt>>),
@@ -134,23 +135,22 @@ struct Attempt<'p> {
     call: PendingCall,
     message: Message,
     key: UniqueKey,
-    begun: Instant,
+    started: Instant,
     destinations: Arc<Destinations>,
-    /// Index of its destination.
-    at: usize,
+    /// The index into `destinations.queues`.
+    index: usize,
     permit: SemaphorePermit<'p>,
 }
 
 impl<'p> FastSend<'p> {
-    pub(super) fn new(shared: &'p Shared, message: Message) -> Self {
+    pub(super) fn new(shared: &'p ProducerState, message: Message) -> Self {
         Self {
             shared,
             state: State::New(message, None),
         }
     }
 
-    /// Sends the message or changes to the slow path. `waited` is the permit, if the message had to wait for it, and
-    /// since when.
+    /// Sends the message or switches to the slow path. `waited` is as in `State::New`.
     fn begin(
         &self,
         message: Message,
@@ -159,10 +159,10 @@ impl<'p> FastSend<'p> {
     ) -> Result<State<'p>> {
         let shared = self.shared;
         if !shared.may_take_fast_path(&message) {
-            return Ok(slow(shared, message));
+            return Ok(start_slow_path(shared, message));
         }
         let now = Instant::now();
-        let (begun, permit) = match waited {
+        let (started, permit) = match waited {
             Some(waited) => waited,
             None => match shared.in_flight.try_acquire() {
                 Ok(permit) => (now, permit),
@@ -178,37 +178,37 @@ impl<'p> FastSend<'p> {
         };
         let Some(destinations) = shared.destinations(&message.topic) else {
             drop(permit);
-            return Ok(slow(shared, message));
+            return Ok(start_slow_path(shared, message));
         };
         message.check_content(shared.settings.max_message_size)?;
-        let turn = destinations.counter.fetch_add(1, Ordering::Relaxed);
-        let at = turn.checked_rem(destinations.queues.len()).unwrap_or(0);
-        let Some(to) = destinations.queues.get(at) else {
+        let sequence = destinations.counter.fetch_add(1, Ordering::Relaxed);
+        let index = sequence.checked_rem(destinations.queues.len()).unwrap_or(0);
+        let Some(destination) = destinations.queues.get(index) else {
             drop(permit);
-            return Ok(slow(shared, message));
+            return Ok(start_slow_path(shared, message));
         };
-        if to.connection.is_closed() {
+        if destination.connection.is_closed() {
             // The slow path connects again and creates new destinations.
             shared.destinations.remove(&message.topic);
             drop(permit);
-            return Ok(slow(shared, message));
+            return Ok(start_slow_path(shared, message));
         }
-        let born = now_ms();
-        let key = UniqueKey::new(&shared.core, born);
-        let left = (begun + shared.settings.timeout).saturating_duration_since(now);
-        let most = destinations.attempt_limit;
+        let born_ms = now_ms();
+        let key = UniqueKey::new(&shared.core, born_ms);
+        let remaining = (started + shared.settings.timeout).saturating_duration_since(now);
+        let attempt_timeout = destinations.attempt_timeout;
         let call = PROPERTIES.with_borrow_mut(|properties| {
             properties.clear();
             message.put_properties(properties, key.as_str())?;
             let header = SendMessageFilled {
-                template: &to.template,
-                born_timestamp: born,
+                template: &destination.template,
+                born_timestamp: born_ms,
                 flag: message.flag,
                 properties: properties.as_str(),
             };
             let code = request::SEND_MESSAGE_V2;
-            let (body, timeout) = (&message.body, most.min(left));
-            let call = to
+            let (body, timeout) = (&message.body, attempt_timeout.min(remaining));
+            let call = destination
                 .connection
                 .start_call_with(code, &header, body, timeout, now, cx);
             Ok::<_, Error>(call)
@@ -218,33 +218,34 @@ impl<'p> FastSend<'p> {
                 call,
                 message,
                 key,
-                begun,
+                started,
                 destinations,
-                at,
+                index,
                 permit,
             }),
             Err(error) => {
-                let attempts = Attempts::first(begun, shared.settings.timeout, &to.queue);
-                try_again(shared, message, &key, attempts, permit, Err(error.into()))
+                let attempts =
+                    SendAttempts::after_first(started, shared.settings.timeout, &destination.queue);
+                retry_on_slow_path(shared, message, &key, attempts, permit, Err(error.into()))
             }
         })
     }
 }
 
 /// Starts the slow path.
-fn slow(shared: &Shared, message: Message) -> State<'_> {
+fn start_slow_path(shared: &ProducerState, message: Message) -> State<'_> {
     State::Slow(Box::pin(async move {
         let outgoing = Outgoing::single(shared, message)?;
-        shared.send(&outgoing, Target::Any).await
+        shared.send(&outgoing, SendTarget::Any).await
     }))
 }
 
 /// Continues on the slow path after a first attempt with this result.
-fn try_again<'p>(
-    shared: &'p Shared,
+fn retry_on_slow_path<'p>(
+    shared: &'p ProducerState,
     message: Message,
     key: &UniqueKey,
-    mut attempts: Attempts,
+    mut attempts: SendAttempts,
     permit: SemaphorePermit<'p>,
     result: Result<SendReceipt>,
 ) -> State<'p> {
@@ -255,36 +256,44 @@ fn try_again<'p>(
             Err(Error::Refused { addr, .. }) => addr.clone(),
             _ => String::new(),
         };
-        let result = shared.judge(&addr, result, &mut attempts, true);
+        let result = shared.evaluate_attempt(&addr, result, &mut attempts, true);
         let outgoing = Outgoing::with_key(shared, message, key)?;
         shared
-            .try_further(&outgoing, Target::Any, attempts, result)
+            .retry_until_done(&outgoing, SendTarget::Any, attempts, result)
             .await
     }))
 }
 
 impl<'p> Attempt<'p> {
     /// Returns the receipt, or what to do next if the attempt was not successful.
-    fn answered(
+    fn handle_answer(
         self,
-        shared: &'p Shared,
+        shared: &'p ProducerState,
         answer: Result<Box<Command>, CallError>,
     ) -> ControlFlow<Result<SendReceipt>, State<'p>> {
-        let Some(to) = self.destinations.queues.get(self.at) else {
+        let Some(destination) = self.destinations.queues.get(self.index) else {
             return ControlFlow::Break(Err(Error::Closed));
         };
         let result = match answer {
             Ok(answer) => {
-                shared.core.follow_forwarding(&answer, &to.queue.topic);
+                shared
+                    .core
+                    .follow_forwarding(&answer, &destination.queue.topic);
                 let settings = &shared.core.settings;
-                SendReceipt::read(settings, &to.addr, &answer, self.key.as_str(), &to.queue)
+                SendReceipt::from_answer(
+                    settings,
+                    &destination.addr,
+                    &answer,
+                    self.key.as_str(),
+                    &destination.queue,
+                )
             }
             Err(error) => Err(error.into()),
         };
-        let enough = |receipt: &SendReceipt| {
+        let is_sufficient = |receipt: &SendReceipt| {
             receipt.status == SendStatus::Stored || !shared.settings.retry_if_unconfirmed
         };
-        if result.as_ref().is_ok_and(enough) {
+        if result.as_ref().is_ok_and(is_sufficient) {
             return ControlFlow::Break(result);
         }
         if result.as_ref().is_err_and(is_over_quota) {
@@ -294,13 +303,19 @@ impl<'p> Attempt<'p> {
                 let outgoing =
                     Outgoing::with_key(shared, self.message, self.key.as_str().to_owned())?;
                 shared
-                    .send_begun(&outgoing, Target::Any, self.begun, shared.settings.timeout)
+                    .send_with_permit(
+                        &outgoing,
+                        SendTarget::Any,
+                        self.started,
+                        shared.settings.timeout,
+                    )
                     .await
             })));
         }
-        shared.observe_attempt(&to.queue, &result, self.begun.elapsed());
-        let attempts = Attempts::first(self.begun, shared.settings.timeout, &to.queue);
-        let next = try_again(
+        shared.observe_attempt(&destination.queue, &result, self.started.elapsed());
+        let attempts =
+            SendAttempts::after_first(self.started, shared.settings.timeout, &destination.queue);
+        let next = retry_on_slow_path(
             shared,
             self.message,
             &self.key,
@@ -337,7 +352,7 @@ impl Future for FastSend<'_> {
                     }
                 }
                 (State::Sent(attempt), Some(answer)) => {
-                    match attempt.answered(self.shared, answer) {
+                    match attempt.handle_answer(self.shared, answer) {
                         ControlFlow::Break(result) => return Poll::Ready(result),
                         ControlFlow::Continue(state) => self.state = state,
                     }

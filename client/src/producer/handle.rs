@@ -1,4 +1,4 @@
-//! The producer as applications hold it.
+//! `Producer`: the public methods for sending messages, and the producer's registration and shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use super::batcher::BatchedSend;
 use super::fast_path::FastSend;
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::receipt::{SendReceipt, SendStatus};
-use super::shared::Shared;
+use super::shared::ProducerState;
 use super::transaction::Transaction;
 use super::transaction_state::TransactionState;
-use super::{batcher, keyed, lanes, request_reply, transaction};
+use super::{batcher, keyed, keyed_batcher, request_reply, transaction};
 use crate::core::ProducerMember;
 use crate::error::{Error, Result};
 use crate::figures::ProducerFigures;
@@ -42,11 +42,11 @@ pub struct Producer {
 
 /// Makes the producer leave its group when the last clone is dropped.
 pub(super) struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
 }
 
 impl Producer {
-    pub(super) fn start(shared: Arc<Shared>) -> Result<Self> {
+    pub(super) fn start(shared: Arc<ProducerState>) -> Result<Self> {
         shared.core.check_open()?;
         match shared.core.producers.entry(shared.group.clone()) {
             dashmap::Entry::Occupied(_) => {
@@ -65,7 +65,7 @@ impl Producer {
         })
     }
 
-    fn shared(&self) -> &Arc<Shared> {
+    fn shared(&self) -> &Arc<ProducerState> {
         &self.handle.shared
     }
 
@@ -86,20 +86,21 @@ impl Producer {
     /// ```
     pub fn send(&self, message: Message) -> impl Future<Output = Result<SendReceipt>> + Send {
         self.shared()
-            .sends
+            .send_counters
             .count(1, FastSend::new(self.shared(), message))
     }
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
         self.shared()
-            .sends
+            .send_counters
             .counted(1, self.send_copy(Some(queue), message, None, None))
             .await
     }
 
-    /// Takes back a timed message, by the [handle](SendReceipt::recall_handle) in its receipt. `Ok` means that the message will
-    /// never be delivered. It fails once the message is due. Any producer may recall it, also more than once.
+    /// Cancels a timed message, by the [handle](SendReceipt::recall_handle) in its receipt. `Ok` means that the message
+    /// will never be delivered. Fails once the message is due. Any producer may recall a message, and may do so
+    /// repeatedly.
     pub async fn recall(&self, handle: &str) -> Result<()> {
         let shared = self.shared();
         let recalled = shared
@@ -108,7 +109,7 @@ impl Producer {
         recalled.await.map(drop)
     }
 
-    /// Sends a message that was exported, with the id and the born time that it had.
+    /// Sends an exported message again, keeping its original id and creation time.
     #[doc(hidden)]
     pub async fn send_copy(
         &self,
@@ -134,7 +135,7 @@ impl Producer {
         };
         outgoing.born_ms = born_ms;
         let Some(queue) = queue else {
-            return self.shared().send(&outgoing, Target::Any).await;
+            return self.shared().send(&outgoing, SendTarget::Any).await;
         };
         let topic = self.shared().core.wrap(&queue.topic);
         if topic != outgoing.topic {
@@ -144,7 +145,9 @@ impl Producer {
             ));
         }
         let queue = MessageQueue::new(topic, &*queue.broker_name, queue.queue_id);
-        self.shared().send(&outgoing, Target::Queue(&queue)).await
+        self.shared()
+            .send(&outgoing, SendTarget::Queue(&queue))
+            .await
     }
 
     /// Sends a message in a *message group*, such as one order, whose messages keep their order. Consumers that receive in order get one
@@ -185,12 +188,12 @@ impl Producer {
                 .core
                 .look_up_until(&outgoing.topic, deadline, queue)
                 .await?;
-            let left = deadline.saturating_duration_since(Instant::now());
+            let remaining = deadline.saturating_duration_since(Instant::now());
             shared
-                .send_within(&outgoing, Target::Queue(&queue), left)
+                .send_within(&outgoing, SendTarget::Queue(&queue), remaining)
                 .await
         };
-        shared.sends.counted(1, sending).await
+        shared.send_counters.counted(1, sending).await
     }
 
     /// Sends a message to the queue whose index `select` returns. If it panics, the send fails with [`Error::Invalid`].
@@ -201,10 +204,10 @@ impl Producer {
         let sending = async {
             let outgoing = Outgoing::single(self.shared(), message)?;
             self.shared()
-                .send(&outgoing, Target::Selected(&select))
+                .send(&outgoing, SendTarget::Selected(&select))
                 .await
         };
-        self.shared().sends.counted(1, sending).await
+        self.shared().send_counters.counted(1, sending).await
     }
 
     /// Sends a message without waiting for an answer. If it is lost, nobody notices.
@@ -213,7 +216,7 @@ impl Producer {
             let outgoing = Outgoing::single(self.shared(), message)?;
             self.shared().send_oneway(&outgoing).await
         };
-        self.shared().sends.counted(1, sending).await
+        self.shared().send_counters.counted(1, sending).await
     }
 
     /// Sends messages of one topic in one request. Either all are stored or none. Together they must not exceed the
@@ -230,12 +233,12 @@ impl Producer {
         let count = messages.len();
         let sending = async {
             let outgoing = Outgoing::batch(self.shared(), messages)?;
-            self.shared().send(&outgoing, Target::Any).await
+            self.shared().send(&outgoing, SendTarget::Any).await
         };
-        self.shared().sends.counted(count, sending).await
+        self.shared().send_counters.counted(count, sending).await
     }
 
-    /// Sends a message together with others that are sent at about the same time, see [`batching`](crate::ProducerBuilder::batching).
+    /// Sends a message together with others that are sent at about the same time, see [`batch_tasks`](crate::ProducerBuilder::batch_tasks).
     /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
     /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
     /// in a batch may be overtaken. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
@@ -254,24 +257,24 @@ impl Producer {
         message: Message,
     ) -> impl Future<Output = Result<SendReceipt>> + Send {
         self.shared()
-            .sends
+            .send_counters
             .count(1, BatchedSend::new(self.shared(), message))
     }
 
     /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
-    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time: those with one key are stored in the order in which their
+    /// [`batch_tasks`](crate::ProducerBuilder::batch_tasks). Start many sends at a time: those with one key are stored in the order in which their
     /// futures are first polled. If one fails, those with its key that wait behind it fail with [`Error::EarlierFailed`].
     pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
         shared
-            .sends
-            .counted(1, lanes::send(shared, key, message))
+            .send_counters
+            .counted(1, keyed_batcher::send(shared, key, message))
             .await
     }
 
-    /// What this producer has sent since its start.
+    /// The producer's send counters since its start.
     pub fn figures(&self) -> ProducerFigures {
-        self.shared().sends.figures()
+        self.shared().send_counters.figures()
     }
 
     /// Sends a message that consumers see only after [`Transaction::commit`]. Prefer
@@ -293,7 +296,7 @@ impl Producer {
     /// ```
     pub async fn begin(&self, message: Message) -> Result<Transaction> {
         self.shared()
-            .sends
+            .send_counters
             .counted(1, transaction::begin(self.shared(), message))
             .await
     }
@@ -305,7 +308,7 @@ impl Producer {
     /// |---|---|---|
     /// | `Ok`, and the receipt's status is [`SendStatus::Stored`] | has run, and returned this state | follows the state, or else the checker |
     /// | `Ok` with another status; the state is `Rollback` | has not run, because the broker could still lose the message | is rolled back |
-    /// | `Err` | has not run | may come before the checker, unless [`Error::never_sent`] |
+    /// | `Err` | has not run | may be stored and passed to the checker, unless [`Error::never_sent`] |
     ///
     /// So check the state: `Ok` alone does not say that the work is done.
     pub async fn send_in_transaction<F, Fut>(
@@ -343,7 +346,7 @@ impl Producer {
     /// ```
     pub async fn request(&self, message: Message, timeout: Duration) -> Result<crate::Delivery> {
         self.shared()
-            .sends
+            .send_counters
             .counted(1, request_reply::request(self.shared(), message, timeout))
             .await
     }
@@ -355,7 +358,7 @@ impl Producer {
         body: impl Into<bytes::Bytes>,
     ) -> Result<SendReceipt> {
         self.shared()
-            .sends
+            .send_counters
             .counted(1, request_reply::reply(self.shared(), to, body.into()))
             .await
     }
@@ -409,11 +412,11 @@ impl std::fmt::Debug for Producer {
 impl Drop for Handle {
     fn drop(&mut self) {
         let shared = self.shared.clone();
-        batcher::end(&shared);
+        batcher::flush_and_close(&shared);
         if shared.leave() {
             shared.core.clone().clean_up(async move {
-                shared.batching.close();
-                shared.batching.wait().await;
+                shared.batch_tasks.close();
+                shared.batch_tasks.wait().await;
                 if let Some(tracer) = &shared.tracer {
                     tracer.flush().await;
                 }
@@ -426,13 +429,13 @@ impl Drop for Handle {
     }
 }
 
-impl Shared {
+impl ProducerState {
     /// Finishes the sends that have begun, and leaves the group.
-    async fn wind_down(self: Arc<Self>) {
+    async fn drain_and_leave(self: Arc<Self>) {
         let drained = async {
-            batcher::end(&self);
-            self.batching.close();
-            self.batching.wait().await;
+            batcher::flush_and_close(&self);
+            self.batch_tasks.close();
+            self.batch_tasks.wait().await;
             let all = self.settings.max_in_flight;
             self.in_flight.acquire_many(all).await
         };
@@ -451,7 +454,7 @@ impl Shared {
     /// Removes the producer from this client, so that another one may use the group. Returns false if that was
     /// already done.
     fn leave(&self) -> bool {
-        let first = !self.left.swap(true, Ordering::AcqRel);
+        let first = !self.has_left_group.swap(true, Ordering::AcqRel);
         if first {
             self.core.producers.remove(&self.group);
         }
@@ -459,7 +462,7 @@ impl Shared {
     }
 }
 
-impl ProducerMember for Shared {
+impl ProducerMember for ProducerState {
     fn topics(&self) -> Vec<String> {
         self.topics
             .iter()
@@ -476,7 +479,7 @@ impl ProducerMember for Shared {
             if let Some(running) = self.shutdown.begin() {
                 let producer = self.clone();
                 self.core.clean_up(async move {
-                    producer.wind_down().await;
+                    producer.drain_and_leave().await;
                     drop(running);
                 });
             }

@@ -1,5 +1,5 @@
-//! Steers sends around brokers that do not answer. A send that may choose its broker leaves such a one in time to try
-//! another, and later sends avoid it until it answers again.
+//! Routes sends around hung brokers, which do not answer in time. A send that may choose its broker gives up early
+//! enough to try another. Later sends avoid the hung broker until it answers a background probe or a send.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -10,23 +10,23 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::request;
 use minimq_remoting::CallError;
 
-use super::known::HungBrokers;
-use super::shared::Shared;
+use super::caches::HungBrokers;
+use super::shared::ProducerState;
 use crate::core::Core;
 use crate::error::{Error, Result};
 
-/// However long a send may take, it waits no longer for one broker if there is another.
+/// The longest wait for one broker if another is available, whatever the send's timeout.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(30);
 /// The pause before each request that finds out whether a broker answers again.
-const PROBE_PAUSE: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long a send with this time limit waits for a broker before it tries another.
 pub(super) fn failover_time(timeout: Duration) -> Duration {
     (timeout / 3).min(MAX_FAILOVER_TIME)
 }
 
-impl Shared {
-    /// Learns from an attempt whether the broker of a queue hangs.
+impl ProducerState {
+    /// Marks the queue's broker as hung if the attempt timed out, or as recovered if it succeeded quickly.
     pub(super) fn observe_attempt<T>(
         &self,
         queue: &MessageQueue,
@@ -35,27 +35,31 @@ impl Shared {
     ) {
         match result {
             Err(Error::Call(CallError::Timeout { timeout, .. })) => {
-                self.observe_silence(queue, *timeout)
+                self.observe_timeout(queue, *timeout)
             }
-            Ok(_) if self.hung.contains(&queue.broker_name) && elapsed < self.hung_after() => {
-                self.hung.remove(&queue.broker_name)
+            Ok(_)
+                if self.hung_brokers.contains(&queue.broker_name)
+                    && elapsed < self.hung_threshold() =>
+            {
+                self.hung_brokers.remove(&queue.broker_name)
             }
             _ => {}
         }
     }
 
-    /// A shorter silence says nothing about the broker: the send may have been near its deadline.
-    fn hung_after(&self) -> Duration {
+    /// The minimum unanswered wait that marks a broker as hung. A shorter timeout proves nothing: the send may have
+    /// been near its deadline.
+    fn hung_threshold(&self) -> Duration {
         let failover = failover_time(self.settings.timeout);
         failover.min(self.settings.attempt_timeout.unwrap_or(failover)) / 2
     }
 
-    fn observe_silence(&self, queue: &MessageQueue, silence: Duration) {
-        let mut probes = self.hung.probes.write();
-        if silence < self.hung_after() {
+    fn observe_timeout(&self, queue: &MessageQueue, waited: Duration) {
+        let mut probes = self.hung_brokers.probes.write();
+        if waited < self.hung_threshold() {
             return;
         }
-        // Sends that are bound to this broker set fail until the route names a new master.
+        // Refresh the route: sends pinned to this broker fail until it names a new master.
         let (core, topic) = (self.core.clone(), queue.topic.clone());
         self.core
             .runtime
@@ -63,21 +67,26 @@ impl Shared {
         if probes.contains_key(&queue.broker_name) {
             return;
         }
-        let probing = self.ending.child_token();
+        let probing = self.stopping.child_token();
         probes.insert(queue.broker_name.clone(), probing.clone().drop_guard());
-        self.hung.changes.fetch_add(1, Ordering::Release);
+        self.hung_brokers.changes.fetch_add(1, Ordering::Release);
         drop(probes);
         tracing::warn!(
             broker = queue.broker_name,
             "the broker does not answer; sends prefer others until it does"
         );
-        let probe = probe(Arc::downgrade(&self.core), self.hung.clone(), queue.clone());
+        let probe = probe(
+            Arc::downgrade(&self.core),
+            self.hung_brokers.clone(),
+            queue.clone(),
+        );
         self.core
             .runtime
             .spawn(probing.run_until_cancelled_owned(probe));
     }
 
-    /// Limits a step that waits for a broker before the message leaves. The error says that it was never sent.
+    /// Runs a step that precedes sending the message, with a timeout. A timeout is returned as a connect error, so that
+    /// the message counts as never sent.
     pub(super) async fn prepare_within(
         &self,
         limit: Duration,
@@ -86,7 +95,7 @@ impl Shared {
         step: impl Future<Output = Result<()>>,
     ) -> Result<()> {
         tokio::time::timeout(limit, step).await.unwrap_or_else(|_| {
-            self.observe_silence(queue, limit);
+            self.observe_timeout(queue, limit);
             Err(Error::Call(CallError::Connect {
                 addr: addr.into(),
                 reason: format!("no answer within {} ms", limit.as_millis()).into(),
@@ -95,10 +104,11 @@ impl Shared {
     }
 }
 
-/// Waits until the present master of a queue answers, or has left the routes. No message is risked to find that out.
+/// Probes the queue's current master until it answers or leaves the routes, and then removes it from `hung`. The probes
+/// carry no message.
 async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
     loop {
-        tokio::time::sleep(PROBE_PAUSE).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
         let Some(core) = core.upgrade() else { return };
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
         let Some(master) = addrs.get(&0) else { break };
@@ -106,13 +116,13 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);
         if core
             .remoting
-            .call(master, request, PROBE_PAUSE)
+            .call(master, request, PROBE_INTERVAL)
             .await
             .is_ok()
         {
             break;
         }
-        // No send fails any more that would bring the news of another master.
+        // Sends now avoid this broker, so no failed send would trigger the route refresh that finds a new master.
         core.doubt_route(&queue.topic).await;
     }
     hung.remove(&queue.broker_name);

@@ -1,9 +1,11 @@
-//! [`Producer`]: sends messages. Each way of sending has its own file; `send` makes the attempts.
+//! [`Producer`]: sends messages. `handle` has the public methods, `send` the retry loop, and `fast_path` the common
+//! case of a single attempt. Batched, keyed, one-way, transactional and request-reply sends each have their own module.
 
 mod batch;
 mod batcher;
 mod batching;
 mod builder;
+mod caches;
 mod contained_hook;
 mod dedup;
 mod delay_level;
@@ -12,15 +14,14 @@ mod fast_path;
 mod handle;
 mod hung_brokers;
 mod keyed;
-mod known;
-mod lane_table;
-mod lanes;
+mod keyed_batcher;
 mod oneway;
 mod open_batches;
 mod outgoing;
+mod pending_queues;
 mod queue_choice;
 mod quota;
-mod quota_lines;
+mod quota_waiters;
 mod receipt;
 mod request_reply;
 mod send;
@@ -39,4 +40,4 @@ pub use transaction::Transaction;
 pub use transaction_state::TransactionState;
 
 pub(crate) use outgoing::Outgoing;
-pub(crate) use send::has_moved;
+pub(crate) use send::is_master_change;

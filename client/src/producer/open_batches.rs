@@ -1,4 +1,5 @@
-//! The batches that are being filled, and the places of their messages.
+//! The data structures of `Producer::send_batched`: the batches that are being filled, and the splitting of a batch's
+//! receipt into one receipt for each message.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -16,32 +17,32 @@ use crate::error::Result;
 use crate::message::Message;
 
 /// How many buffers are kept for reuse.
-pub(super) const SPARE: usize = 64;
+pub(super) const MAX_POOLED_BUFFERS: usize = 64;
 
 /// The open batches of a producer.
 pub(super) struct Batcher {
     pub(super) batching: Batching,
     pub(super) open: Mutex<OpenBatches>,
     /// Limits the number of messages in batches that are not sent yet.
-    pub(super) room: Semaphore,
-    /// A batch has been opened while none was.
+    pub(super) capacity: Semaphore,
+    /// Wakes the idle task that sends due batches, when a batch is opened.
     pub(super) opened: Notify,
     /// Buffers of finished batches, for reuse.
-    pub(super) spare: Mutex<Vec<BytesMut>>,
+    pub(super) buffer_pool: Mutex<Vec<BytesMut>>,
 }
 
 #[derive(Default)]
 pub(super) struct OpenBatches {
-    pub(super) topics: HashMap<String, Topic>,
+    pub(super) topics: HashMap<String, TopicBatches>,
     /// Whether the task that sends due batches is running or will wake when the first batch is due. If not, it must
     /// be woken.
-    pub(super) watched: bool,
+    pub(super) is_timer_armed: bool,
     pub(super) closed: bool,
 }
 
 /// The open batches of a topic.
-pub(super) struct Topic {
-    /// With the client's namespace.
+pub(super) struct TopicBatches {
+    /// The topic's name, including the client's namespace.
     pub(super) name: String,
     /// The first is for messages that do not wait for flush and replication, the second for those that do.
     pub(super) batches: [Option<Batch>; 2],
@@ -53,81 +54,85 @@ pub(super) struct Topic {
 pub(super) struct Batch {
     pub(super) due: Instant,
     /// The first message, as long as it is the only one. A single message is not sent as a batch.
-    pub(super) alone: Option<(Message, UniqueKey)>,
+    pub(super) only_message: Option<(Message, UniqueKey)>,
     pub(super) records: BytesMut,
     /// Unique keys joined by `,`.
     pub(super) keys: String,
     pub(super) count: usize,
     pub(super) bytes: usize,
-    pub(super) outcome: Arc<Outcome>,
+    pub(super) outcome: Arc<BatchOutcome>,
 }
 
 /// A batch that is complete.
 pub(super) struct FullBatch {
     pub(super) topic: String,
-    pub(super) waits: bool,
+    pub(super) waits_for_store: bool,
     pub(super) batch: Batch,
 }
 
 /// The result of a batch, and the tasks that wait for it.
-pub(super) struct Outcome {
+pub(super) struct BatchOutcome {
     pub(super) result: OnceLock<Result<BatchReceipt>>,
-    /// By place in the batch.
-    pub(super) waiting: Mutex<Vec<Option<Waker>>>,
+    /// Indexed by the message's position in the batch.
+    pub(super) wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-/// The receipt of a batch, with joined ids.
+/// The receipt of a whole batch, with indexes into its comma-separated lists.
 pub(super) struct BatchReceipt {
-    all: SendReceipt,
-    /// Where each id ends in the joined ones.
-    ids: Vec<usize>,
-    offset_ids: Vec<usize>,
-    /// The same for the placements. Empty unless a message was stored before.
-    placements: Vec<usize>,
+    combined: SendReceipt,
+    /// The end position of each id in `combined.id`. Empty for a single message.
+    id_ends: Vec<usize>,
+    offset_id_ends: Vec<usize>,
+    /// The end position of each *placement*, the broker's report of where one message is stored. Empty unless the batch
+    /// had a duplicate.
+    placement_ends: Vec<usize>,
 }
 
 impl BatchReceipt {
-    pub(super) fn new(all: SendReceipt, count: usize) -> Self {
+    pub(super) fn new(combined: SendReceipt, count: usize) -> Self {
         let ends = |joined: &str| {
-            let mut ends: Vec<_> = joined.match_indices(',').map(|(at, _)| at).collect();
+            let mut ends: Vec<_> = joined
+                .match_indices(',')
+                .map(|(position, _)| position)
+                .collect();
             ends.push(joined.len());
             ends
         };
         match count {
             1 => Self {
-                all,
-                ids: Vec::new(),
-                offset_ids: Vec::new(),
-                placements: Vec::new(),
+                combined,
+                id_ends: Vec::new(),
+                offset_id_ends: Vec::new(),
+                placement_ends: Vec::new(),
             },
             _ => Self {
-                ids: ends(&all.id),
-                offset_ids: ends(&all.offset_id),
-                placements: all.placements().map(ends).unwrap_or_default(),
-                all,
+                id_ends: ends(&combined.id),
+                offset_id_ends: ends(&combined.offset_id),
+                placement_ends: combined.placements().map(ends).unwrap_or_default(),
+                combined,
             },
         }
     }
 
     /// The receipt of one of the messages.
     pub(super) fn receipt(&self, index: usize) -> SendReceipt {
-        if self.ids.is_empty() {
-            return self.all.clone();
+        if self.id_ends.is_empty() {
+            return self.combined.clone();
         }
-        let placements = self.all.placements();
+        let placements = self.combined.placements();
         let mut receipt = SendReceipt {
-            status: self.all.status,
-            id: part(&self.all.id, &self.ids, index).to_owned(),
-            offset_id: part(&self.all.offset_id, &self.offset_ids, index).to_owned(),
-            queue: self.all.queue.clone(),
+            status: self.combined.status,
+            id: part(&self.combined.id, &self.id_ends, index).to_owned(),
+            offset_id: part(&self.combined.offset_id, &self.offset_id_ends, index).to_owned(),
+            queue: self.combined.queue.clone(),
             queue_offset: self
-                .all
+                .combined
                 .queue_offset
                 .saturating_add(i64::try_from(index).unwrap_or(i64::MAX)),
-            transaction_id: self.all.given_id().map(str::to_owned),
+            transaction_id: self.combined.broker_transaction_id().map(str::to_owned),
         };
         if let Some(placements) = placements {
-            receipt.place(part(placements, &self.placements, index));
+            receipt.apply_placements(part(placements, &self.placement_ends, index));
         }
         receipt
     }

@@ -1,4 +1,4 @@
-//! A message that is ready to be sent, and where it is to go.
+//! The inputs of a producer's send loop: an encoded message or batch, and the rule for choosing its queue.
 
 use bytes::Bytes;
 use minimq_protocol::body::MessageQueue;
@@ -8,27 +8,30 @@ use minimq_protocol::properties::PropertiesBuf;
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     pub(crate) topic: String,
+    /// The request code.
     pub(crate) code: i32,
     pub(crate) sys_flag: i32,
     pub(crate) flag: i32,
     pub(crate) properties: PropertiesBuf,
     pub(crate) body: Bytes,
+    /// The producer-assigned message ids, joined by `,`.
     pub(crate) unique_keys: String,
-    /// Of a batch: the first that it has.
+    /// The application's deduplication id. For a batch, that of the first message that has one.
     pub(crate) dedup_id: Option<String>,
     pub(crate) delay_level: i32,
-    /// Only a broker with timers may get it.
+    /// Whether the message has a delivery time, and so needs a broker that supports timers.
     pub(crate) is_timed: bool,
-    pub(crate) batch: bool,
+    pub(crate) is_batch: bool,
     pub(crate) reconsume_times: i32,
     pub(crate) max_reconsume_times: Option<i32>,
-    /// `None`: the time of each attempt.
+    /// The creation time to report. If `None`, each attempt uses the current time.
     pub(crate) born_ms: Option<i64>,
 }
 
-/// The choice of a queue.
-pub(crate) enum Target<'a> {
+/// How a send chooses its queue.
+pub(crate) enum SendTarget<'a> {
     Any,
     Queue(&'a MessageQueue),
+    /// The queue at the index that this function returns.
     Selected(&'a (dyn Fn(&[MessageQueue]) -> usize + Send + Sync)),
 }

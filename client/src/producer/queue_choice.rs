@@ -1,5 +1,5 @@
-//! Chooses the queue for a message: in turn, avoiding a broker that has just failed, and optionally by measured
-//! latency.
+//! Chooses the queue for a send: round-robin, avoiding a broker that has just failed, and optionally avoiding brokers
+//! with high latency.
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::random;
 
 /// Latency of a broker in ms, and for how many ms a broker with at least that latency is avoided.
-const AVOID: [(u64, u64); 7] = [
+const AVOID_MS_BY_LATENCY: [(u64, u64); 7] = [
     (15_000, 600_000),
     (3_000, 180_000),
     (2_000, 120_000),
@@ -25,15 +25,15 @@ const AVOID: [(u64, u64); 7] = [
     (50, 0),
 ];
 /// A failed attempt counts like one with this latency.
-const FAILED: Duration = Duration::from_secs(30);
+const FAILURE_LATENCY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(super) struct QueueChoice {
+pub(super) struct QueueSelector {
     counters: DashMap<String, Arc<AtomicUsize>>,
-    faults: Option<Mutex<Faults>>,
+    faults: Option<Mutex<LatencyFaults>>,
 }
 
-impl QueueChoice {
+impl QueueSelector {
     pub(super) fn new(by_latency: bool) -> Self {
         Self {
             counters: DashMap::new(),
@@ -51,16 +51,18 @@ impl QueueChoice {
         self.choose_at(topic, queues, last_broker, Instant::now())
     }
 
-    /// The next of the queues whose brokers are wanted.
+    /// The next queue among those whose broker `is_eligible` accepts.
     pub(super) fn choose_among<'q>(
         &self,
         topic: &str,
         queues: &'q [MessageQueue],
-        is_wanted: impl Fn(&str) -> bool,
+        is_eligible: impl Fn(&str) -> bool,
     ) -> Option<&'q MessageQueue> {
-        let mut own = queues.iter().filter(|queue| is_wanted(&queue.broker_name));
-        let count = NonZeroUsize::new(own.clone().count())?;
-        own.nth(self.step(topic) % count)
+        let mut candidates = queues
+            .iter()
+            .filter(|queue| is_eligible(&queue.broker_name));
+        let count = NonZeroUsize::new(candidates.clone().count())?;
+        candidates.nth(self.next_index(topic) % count)
     }
 
     fn choose_at<'q>(
@@ -70,23 +72,23 @@ impl QueueChoice {
         last_broker: Option<&str>,
         now: Instant,
     ) -> Option<&'q MessageQueue> {
-        let start = self.step(topic);
+        let start = self.next_index(topic);
         let is_other = |queue: &MessageQueue| last_broker != Some(&queue.broker_name);
         let Some(faults) = &self.faults else {
-            return next(queues, start, is_other);
+            return next_suitable(queues, start, is_other);
         };
         let mut faults = faults.lock();
-        let good = queues
+        let available = queues
             .iter()
             .cycle()
             .skip(start % queues.len().max(1))
             .take(queues.len())
             .find(|queue| is_other(queue) && faults.is_available(&queue.broker_name, now));
-        if good.is_some() {
-            return good;
+        if available.is_some() {
+            return available;
         }
         let least_bad = faults.least_bad(now);
-        next(queues, start, |queue| {
+        next_suitable(queues, start, |queue| {
             Some(&queue.broker_name) == least_bad.as_ref()
         })
     }
@@ -98,7 +100,9 @@ impl QueueChoice {
 
     fn record_at(&self, broker: &str, latency: Option<Duration>, now: Instant) {
         if let Some(faults) = &self.faults {
-            faults.lock().record(broker, latency.unwrap_or(FAILED), now);
+            faults
+                .lock()
+                .record(broker, latency.unwrap_or(FAILURE_LATENCY), now);
         }
     }
 
@@ -107,7 +111,7 @@ impl QueueChoice {
         self.faults.is_none()
     }
 
-    fn step(&self, topic: &str) -> usize {
+    fn next_index(&self, topic: &str) -> usize {
         if let Some(counter) = self.counters.get(topic) {
             return counter.fetch_add(1, Ordering::Relaxed);
         }
@@ -123,30 +127,30 @@ impl QueueChoice {
 }
 
 /// The first suitable queue at or after `start`. If none is suitable, the one at `start`.
-fn next(
+fn next_suitable(
     queues: &[MessageQueue],
     start: usize,
-    good: impl Fn(&MessageQueue) -> bool,
+    is_suitable: impl Fn(&MessageQueue) -> bool,
 ) -> Option<&MessageQueue> {
     let at = start.checked_rem(queues.len())?;
     let (before, from) = queues.split_at_checked(at)?;
     from.iter()
         .chain(before)
-        .find(|queue| good(queue))
+        .find(|queue| is_suitable(queue))
         .or_else(|| from.first())
 }
 
 /// For each broker its latency, and until when it is avoided.
 #[derive(Debug, Default)]
-struct Faults {
+struct LatencyFaults {
     brokers: HashMap<String, (Duration, Instant)>,
-    turn: usize,
+    cursor: usize,
 }
 
-impl Faults {
+impl LatencyFaults {
     fn record(&mut self, broker: &str, latency: Duration, now: Instant) {
         let ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
-        let avoid = AVOID
+        let avoid = AVOID_MS_BY_LATENCY
             .iter()
             .find(|(from, _)| ms >= *from)
             .map_or(0, |(_, avoid)| *avoid);
@@ -165,13 +169,13 @@ impl Faults {
             .is_none_or(|(_, until)| *until <= now)
     }
 
-    /// Returns the brokers of the better half in turn.
+    /// Ranks the brokers by availability and latency, and picks round-robin from the better half.
     fn least_bad(&mut self, now: Instant) -> Option<String> {
         let mut all: Vec<_> = self.brokers.iter().collect();
         all.sort_by_key(|(_, (latency, until))| (*until > now, *latency, *until));
         let half = (all.len() / 2).max(1);
-        self.turn = self.turn.wrapping_add(1);
-        all.get(self.turn % half)
+        self.cursor = self.cursor.wrapping_add(1);
+        all.get(self.cursor % half)
             .map(|(broker, _)| (*broker).clone())
     }
 }
@@ -190,7 +194,7 @@ mod tests {
 
     #[test]
     fn queues_take_turns() {
-        let (choice, queues) = (QueueChoice::new(false), queues(&[("a", 2), ("b", 2)]));
+        let (choice, queues) = (QueueSelector::new(false), queues(&[("a", 2), ("b", 2)]));
         let mut counts = HashMap::new();
         for _ in 0..40 {
             *counts
@@ -204,7 +208,7 @@ mod tests {
     #[test]
     fn another_broker_is_tried_after_a_failure_if_there_is_one() {
         for by_latency in [false, true] {
-            let choice = QueueChoice::new(by_latency);
+            let choice = QueueSelector::new(by_latency);
             let two = queues(&[("a", 3), ("b", 1)]);
             assert!(
                 (0..20).all(|_| choice.choose("t", &two, Some("a")).unwrap().broker_name == "b")
@@ -219,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_slow_broker_is_avoided_for_its_time() {
-        let (choice, queues) = (QueueChoice::new(true), queues(&[("a", 1), ("b", 1)]));
+        let (choice, queues) = (QueueSelector::new(true), queues(&[("a", 1), ("b", 1)]));
         let now = Instant::now();
         let always = |broker: &str, now| {
             (0..10).all(|_| {

@@ -1,10 +1,12 @@
 //! Waits when a broker refuses a send because of a quota, and sends it again.
 //!
-//! Refused sends stand in a line, and later ones join it. After the time that the broker has named, the oldest goes alone. Each answer
-//! that is no refusal lets one more be in flight, so the broker is not flooded with sends that it must refuse.
+//! Refused sends enter a wait queue, and later sends queue behind them. After the broker's retry-after time, the oldest
+//! send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's slow start, so
+//! the broker is not flooded with sends that it must refuse.
 //!
-//! Sends to a chosen queue are always in a line, because they must keep their order. One that leaves while another is in flight has
-//! `FLAG_FOLLOWS`, so that the broker does not store it after a refusal of which this client has not heard yet.
+//! Sends to a specific message queue always use a wait queue, because they must keep their order. A send that starts
+//! while another is in flight carries `FLAG_FOLLOWS`, so that the broker does not store it after refusing an earlier
+//! send.
 
 use std::time::Duration;
 
@@ -16,11 +18,12 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::CallError;
 use tokio::time::Instant;
 
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::error::Error;
 
-/// A send stops waiting this long before its deadline. A refusal says that nothing was stored, and a timeout would not.
-const TIME_FOR_ANSWER: Duration = Duration::from_millis(250);
+/// A send stops waiting this long before its deadline, so that it fails with a refusal rather than a timeout. Only a
+/// refusal proves that nothing was stored.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(250);
 
 pub(super) fn is_over_quota(error: &Error) -> bool {
     error.refusal_kind() == Some(RefusalKind::Quota)
@@ -35,8 +38,9 @@ fn retry_after(answer: &Command) -> Option<Duration> {
     Some(Duration::from_millis(ms))
 }
 
-impl Shared {
-    /// Makes one attempt of a send. The answer is a refusal by a quota only if the time is nearly over.
+impl ProducerState {
+    /// Makes one attempt of a send, repeating it after quota refusals. Returns such a refusal only if the deadline is
+    /// near.
     pub(super) async fn call_within_quota(
         &self,
         addr: &str,
@@ -44,25 +48,25 @@ impl Shared {
         queue: &MessageQueue,
         is_ordered: bool,
         deadline: Instant,
-        attempt_limit: Duration,
+        attempt_timeout: Duration,
     ) -> Result<Command, CallError> {
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let remaining = || deadline.saturating_duration_since(Instant::now());
         let call = |flag| {
             let mut request = request();
             if is_ordered {
                 request.flag |= flag;
             }
-            let time = left().min(attempt_limit);
+            let time = remaining().min(attempt_timeout);
             self.core.remoting.call(addr, request, time)
         };
-        let lines = &self.quota_lines;
-        let give_up = deadline - TIME_FOR_ANSWER.min(left() / 4);
-        let mut place =
-            (is_ordered || lines.has_waiting_sends()).then(|| lines.place(queue, is_ordered));
+        let wait_queues = &self.quota_wait_queues;
+        let give_up_at = deadline - DEADLINE_MARGIN.min(remaining() / 4);
+        let mut waiter = (is_ordered || wait_queues.has_waiting_sends())
+            .then(|| wait_queues.new_waiter(queue, is_ordered));
         loop {
-            let answer = match &mut place {
-                Some(place) => match place.turn(give_up).await {
-                    Ok(flag) => place.call(call(flag)).await?,
+            let answer = match &mut waiter {
+                Some(waiter) => match waiter.wait_until_allowed(give_up_at).await {
+                    Ok(flag) => waiter.call(call(flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },
                 None => call(0).await?,
@@ -70,9 +74,9 @@ impl Shared {
             let Some(wait) = retry_after(&answer) else {
                 return Ok(answer);
             };
-            place
-                .get_or_insert_with(|| lines.place(queue, is_ordered))
-                .refused(answer, wait);
+            waiter
+                .get_or_insert_with(|| wait_queues.new_waiter(queue, is_ordered))
+                .record_refusal(answer, wait);
         }
     }
 }

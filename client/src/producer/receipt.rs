@@ -11,9 +11,10 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// Programs build and destructure receipts, so these cannot get another field. If a send has repeats, `transaction_id` is this
-/// mark, the placements, a blank, and its usual value.
-const REPEATS: &str = "repeats=";
+/// A new field in `SendReceipt` would break programs that construct or destructure it. So if a send has duplicates,
+/// `transaction_id` holds this prefix, the placements, a space, and then its usual value. The *placements* are the
+/// broker's comma-separated list of where each message is stored and whether it is a duplicate.
+const DUPLICATES_PREFIX: &str = "repeats=";
 
 /// How a message was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +32,7 @@ pub enum SendStatus {
 /// Where a message was stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SendReceipt {
-    /// How safely.
+    /// Whether flush and replication were confirmed.
     pub status: SendStatus,
     /// The unique key that this client assigned, or for a duplicate that of the first copy. For a batch, the keys are joined by `,`.
     pub id: String,
@@ -47,9 +48,10 @@ pub struct SendReceipt {
 }
 
 impl SendReceipt {
-    /// The text with which a timed message is [recalled](crate::Producer::recall). `None` if the message does not wait.
+    /// The handle with which a timed message is [recalled](crate::Producer::recall). `None` if the message is not
+    /// scheduled for later delivery.
     pub fn recall_handle(&self) -> Option<&str> {
-        let handle = self.given_id();
+        let handle = self.broker_transaction_id();
         handle.filter(|handle| handle.parse::<RecallHandle>().is_ok())
     }
 
@@ -70,44 +72,47 @@ impl SendReceipt {
             .collect()
     }
 
-    fn marked_parts(&self) -> Option<(&str, &str)> {
+    /// Splits `transaction_id` into the placements and its usual value. `None` if the send had no duplicates.
+    fn split_transaction_id(&self) -> Option<(&str, &str)> {
         self.transaction_id
             .as_ref()?
-            .strip_prefix(REPEATS)?
+            .strip_prefix(DUPLICATES_PREFIX)?
             .split_once(' ')
     }
 
     pub(super) fn placements(&self) -> Option<&str> {
-        self.marked_parts().map(|(placements, _)| placements)
+        self.split_transaction_id()
+            .map(|(placements, _)| placements)
     }
 
     /// The transaction id or the recall handle, as the broker gave it.
-    pub(super) fn given_id(&self) -> Option<&str> {
-        match self.marked_parts() {
+    pub(super) fn broker_transaction_id(&self) -> Option<&str> {
+        match self.split_transaction_id() {
             Some((_, given)) => Some(given).filter(|given| !given.is_empty()),
             None => self.transaction_id.as_deref(),
         }
     }
 
-    /// Takes over what the broker says about each message of a send that has repeats.
-    pub(super) fn place(&mut self, placements: &str) {
-        let each: Vec<_> = placements.split(',').map_while(Placement::parse).collect();
-        if let Some(first) = each.first() {
+    /// Updates the queue, offset and ids from the broker's placements.
+    pub(super) fn apply_placements(&mut self, placements: &str) {
+        let parsed: Vec<_> = placements.split(',').map_while(Placement::parse).collect();
+        if let Some(first) = parsed.first() {
             self.queue.queue_id = first.queue_id;
             self.queue_offset = first.queue_offset;
         }
-        if each.iter().any(|placement| placement.first_key.is_some()) {
-            let ids = each.iter().zip(self.id.split(','));
-            self.id = Vec::from_iter(ids.map(|(placement, own)| placement.id_for(own))).join(",");
+        if parsed.iter().any(|placement| placement.first_key.is_some()) {
+            let ids = parsed.iter().zip(self.id.split(','));
+            self.id =
+                Vec::from_iter(ids.map(|(placement, sent_id)| placement.id_for(sent_id))).join(",");
             self.transaction_id = Some(format!(
-                "{REPEATS}{placements} {}",
-                self.given_id().unwrap_or_default()
+                "{DUPLICATES_PREFIX}{placements} {}",
+                self.broker_transaction_id().unwrap_or_default()
             ));
         }
     }
 
     /// Reads the answer of the broker at `addr` to a message that was sent to `queue`.
-    pub(super) fn read(
+    pub(super) fn from_answer(
         settings: &Settings,
         addr: &str,
         answer: &Command,
@@ -139,7 +144,7 @@ impl SendReceipt {
                 .map(str::to_owned),
         };
         if let Some(placements) = answer.ext.get(PLACEMENTS) {
-            receipt.place(placements);
+            receipt.apply_placements(placements);
         }
         Ok(receipt)
     }

@@ -1,4 +1,5 @@
-//! Requests and replies as messages.
+//! Request-reply messaging. A request is a message with a correlation id and the requester's client id. The consumer
+//! sends its reply to the cluster's reply topic, and the broker pushes it to the waiting client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,62 +10,72 @@ use minimq_protocol::properties::name as property;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::receipt::SendReceipt;
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::{random, time_limits};
 
-/// Removes the waiting request from the table when it ends.
-struct Waiting<'a> {
+/// Removes a request from the client's table of awaited replies when dropped.
+struct PendingReplyGuard<'a> {
     core: &'a Core,
-    correlation: String,
+    correlation_id: String,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingReplyGuard<'_> {
     fn drop(&mut self) {
-        self.core.replies.remove(&self.correlation);
+        self.core.replies.remove(&self.correlation_id);
     }
 }
 
 pub(super) async fn request(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProducerState>,
     mut message: Message,
     timeout: Duration,
 ) -> Result<Delivery> {
     let core = &shared.core;
     let timeout = time_limits::checked("timeout", timeout)?;
     let deadline = Instant::now() + timeout;
-    let correlation = random::id();
-    message.reserve(property::CORRELATION_ID, correlation.clone());
+    let correlation_id = random::id();
+    message.reserve(property::CORRELATION_ID, correlation_id.clone());
     message.reserve(property::REPLY_TO_CLIENT, core.client_id.clone());
     message.reserve(property::TTL, timeout.as_millis().to_string());
     let outgoing = Outgoing::single(shared, message)?;
-    let late = || Error::Timeout {
+    let timeout_error = || Error::Timeout {
         what: format!("no reply to a request to topic {}", outgoing.topic),
         after: timeout,
     };
-    // The reply may arrive at any of these brokers, so all of them must know this client.
-    let introduced = introduce(shared, &outgoing.topic, timeout);
-    tokio::time::timeout_at(deadline, introduced)
+    // The reply may be sent to any broker of the reply topic, so all of them must know this client.
+    let registration = register_for_replies(shared, &outgoing.topic, timeout);
+    tokio::time::timeout_at(deadline, registration)
         .await
-        .map_err(|_| late())??;
+        .map_err(|_| timeout_error())??;
     let (sender, reply) = oneshot::channel();
-    core.replies.insert(correlation.clone(), sender);
-    let _waiting = Waiting { core, correlation };
-    let left = deadline.saturating_duration_since(Instant::now());
-    shared.send_within(&outgoing, Target::Any, left).await?;
+    core.replies.insert(correlation_id.clone(), sender);
+    let _guard = PendingReplyGuard {
+        core,
+        correlation_id,
+    };
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    shared
+        .send_within(&outgoing, SendTarget::Any, remaining)
+        .await?;
     match tokio::time::timeout_at(deadline, reply).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(_)) => Err(Error::Closed),
-        Err(_) => Err(late()),
+        Err(_) => Err(timeout_error()),
     }
 }
 
-async fn introduce(shared: &Shared, topic: &str, timeout: Duration) -> Result<()> {
+/// On the first use of a topic, looks up the reply topics of its clusters and sends their brokers a heartbeat.
+async fn register_for_replies(
+    shared: &ProducerState,
+    topic: &str,
+    timeout: Duration,
+) -> Result<()> {
     let core = &shared.core;
     if core.routes.get(topic).is_some() {
         return Ok(());
@@ -85,13 +96,18 @@ async fn introduce(shared: &Shared, topic: &str, timeout: Duration) -> Result<()
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    // A hung broker may cost both the request and the reply a third of the time. The heartbeats go on meanwhile.
+    // Wait only briefly: a hung broker may also cost the request and the reply a third of the timeout each. The
+    // heartbeats continue in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_alone()).await;
     Ok(())
 }
 
-pub(super) async fn reply(shared: &Arc<Shared>, to: &Delivery, body: Bytes) -> Result<SendReceipt> {
-    let needed = |name: &'static str| {
+pub(super) async fn reply(
+    shared: &Arc<ProducerState>,
+    to: &Delivery,
+    body: Bytes,
+) -> Result<SendReceipt> {
+    let required_property = |name: &'static str| {
         to.property(name).map(str::to_owned).ok_or_else(|| {
             Error::invalid(
                 "request",
@@ -99,17 +115,20 @@ pub(super) async fn reply(shared: &Arc<Shared>, to: &Delivery, body: Bytes) -> R
             )
         })
     };
-    let cluster = needed(property::CLUSTER)?;
+    let cluster = required_property(property::CLUSTER)?;
     let mut message = Message::new(reply_topic(&cluster), body);
-    message.reserve(property::CORRELATION_ID, needed(property::CORRELATION_ID)?);
+    message.reserve(
+        property::CORRELATION_ID,
+        required_property(property::CORRELATION_ID)?,
+    );
     message.reserve(
         property::REPLY_TO_CLIENT,
-        needed(property::REPLY_TO_CLIENT)?,
+        required_property(property::REPLY_TO_CLIENT)?,
     );
     if let Some(ttl) = to.property(property::TTL) {
         message.reserve(property::TTL, ttl);
     }
     message.reserve(property::MSG_TYPE, "reply");
     let outgoing = Outgoing::single(shared, message)?;
-    shared.send(&outgoing, Target::Any).await
+    shared.send(&outgoing, SendTarget::Any).await
 }

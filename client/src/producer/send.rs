@@ -1,4 +1,5 @@
-//! Sends a message or batch: creates the request and makes the attempts.
+//! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
+//! stored or the deadline passes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 
 use super::dedup::may_have_stored;
 use super::hung_brokers::failover_time;
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::quota::is_over_quota;
 use super::receipt::{SendReceipt, SendStatus};
-use super::shared::Shared;
+use super::shared::ProducerState;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::hooks::{Sending, Sent};
@@ -26,30 +27,30 @@ use crate::message::Message;
 use crate::panics;
 use crate::route::Route;
 
-/// First pause between attempts that reached no broker. It doubles up to [`MAX_PAUSE`].
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const MAX_PAUSE: Duration = Duration::from_millis(150);
+/// The first backoff between attempts. It doubles up to `MAX_BACKOFF`.
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
 const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 
 /// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
 /// 2 ms early.
-const SHORT: Duration = Duration::from_millis(5);
+const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
 
 impl Outgoing {
     /// Checks and encodes a message.
-    pub(crate) fn single(producer: &Shared, message: Message) -> Result<Self> {
+    pub(crate) fn single(producer: &ProducerState, message: Message) -> Result<Self> {
         let unique_key = producer.core.unique_keys.next(now_ms());
         Self::with_key(producer, message, unique_key)
     }
 
     /// As [`single`](Self::single), for a message that already has a unique key.
     pub(super) fn with_key(
-        producer: &Shared,
+        producer: &ProducerState,
         mut message: Message,
         unique_key: String,
     ) -> Result<Self> {
-        producer.complete(&mut message);
+        producer.add_producer_properties(&mut message);
         message.topic = producer.core.wrap(&message.topic);
         let settings = &producer.settings;
         message.check(settings.max_message_size)?;
@@ -66,8 +67,8 @@ impl Outgoing {
                 .compress(&body, settings.compression_level)
             {
                 // Compression is used only if it makes the body smaller.
-                Ok(small) if small.len() < body.len() => {
-                    body = small.into();
+                Ok(compressed) if compressed.len() < body.len() => {
+                    body = compressed.into();
                     sys_flag |= sys_flag::message::COMPRESSED | settings.compression.sys_flag();
                 }
                 Ok(_) => {}
@@ -114,38 +115,38 @@ impl Outgoing {
             reconsume_times: Some(self.reconsume_times),
             unit_mode: false,
             max_reconsume_times: self.max_reconsume_times,
-            batch: self.batch,
+            batch: self.is_batch,
             bname: Some(&queue.broker_name),
         });
         Command::request_with(self.code, &header).with_body(self.body.clone())
     }
 }
 
-/// The attempts so far.
-pub(super) struct Attempts {
-    begun: Instant,
+/// The retry state of one send.
+pub(super) struct SendAttempts {
+    started: Instant,
     deadline: Instant,
-    /// Those that may have reached a broker.
+    /// The attempts that count towards the retry limit, because they may have reached a broker.
     counted: u32,
-    all: u32,
+    total: u32,
     brokers: Vec<String>,
     /// The queue of the last attempt.
     queue_id: i32,
     /// The queue of the first attempt that may have stored the message.
-    uncertain: Option<MessageQueue>,
-    /// All further attempts go to that queue, because its broker set recognises a repeat.
-    stays: bool,
-    /// An attempt got no answer in time. The next is not cut short, since all brokers may just be slow.
+    maybe_stored_in: Option<MessageQueue>,
+    /// Whether all further attempts go to `maybe_stored_in`, whose broker can recognise the duplicate.
+    pinned_to_queue: bool,
+    /// Whether an attempt has timed out. Later attempts do not fail over early, since all brokers may just be slow.
     has_timed_out: bool,
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Shared {
+impl ProducerState {
     /// Sends until the message is stored, must not be sent again, or the time is over.
     pub(crate) async fn send(
         &self,
         outgoing: &Outgoing,
-        target: Target<'_>,
+        target: SendTarget<'_>,
     ) -> Result<SendReceipt> {
         let timeout = self.settings.timeout;
         self.send_within(outgoing, target, timeout).await
@@ -154,29 +155,31 @@ impl Shared {
     pub(crate) async fn send_within(
         &self,
         outgoing: &Outgoing,
-        target: Target<'_>,
+        target: SendTarget<'_>,
         timeout: Duration,
     ) -> Result<SendReceipt> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let _permit = self.permit(timeout).await?;
-        self.send_begun(outgoing, target, begun, timeout).await
+        self.send_with_permit(outgoing, target, started, timeout)
+            .await
     }
 
     /// As [`send_within`](Self::send_within), for a send that already has its permit.
-    pub(super) async fn send_begun(
+    pub(super) async fn send_with_permit(
         &self,
         outgoing: &Outgoing,
-        target: Target<'_>,
-        begun: Instant,
+        target: SendTarget<'_>,
+        started: Instant,
         timeout: Duration,
     ) -> Result<SendReceipt> {
-        let mut attempts = Attempts::new(begun, timeout);
+        let mut attempts = SendAttempts::new(started, timeout);
         let first = self.attempt(outgoing, &target, &mut attempts).await;
-        self.try_further(outgoing, target, attempts, first).await
+        self.retry_until_done(outgoing, target, attempts, first)
+            .await
     }
 
     /// Adds the properties of the hooks to a message, and the client's namespace if there is one.
-    pub(super) fn complete(&self, message: &mut Message) {
+    pub(super) fn add_producer_properties(&self, message: &mut Message) {
         if std::mem::replace(&mut message.is_complete, true) {
             return;
         }
@@ -196,64 +199,68 @@ impl Shared {
         if let Ok(permit) = self.in_flight.try_acquire() {
             return Ok(permit);
         }
-        acquire(self.in_flight.acquire(), timeout, || self.all_in_flight()).await
+        acquire_within(self.in_flight.acquire(), timeout, || {
+            self.permit_timeout_text()
+        })
+        .await
     }
 
-    /// Why there is no permit in time.
-    pub(super) fn all_in_flight(&self) -> String {
+    /// The error text for a timeout while waiting for an in-flight permit.
+    pub(super) fn permit_timeout_text(&self) -> String {
         format!(
             "none of the {} sends in flight was answered",
             self.settings.max_in_flight
         )
     }
 
-    /// Makes further attempts after one with this result.
-    pub(super) async fn try_further(
+    /// Retries as far as needed and allowed, after a first attempt that ended with `result`.
+    pub(super) async fn retry_until_done(
         &self,
         outgoing: &Outgoing,
-        target: Target<'_>,
-        mut attempts: Attempts,
+        target: SendTarget<'_>,
+        mut attempts: SendAttempts,
         mut result: Result<SendReceipt>,
     ) -> Result<SendReceipt> {
-        let mut uncertain = None;
+        let mut ambiguous_error = None;
         loop {
             let error = match result {
                 Ok(receipt) => return Ok(receipt),
                 Err(error) => error,
             };
             if error.refusal_kind() == Some(RefusalKind::StaleRoute) {
-                self.outdate_queues(&outgoing.topic);
+                self.invalidate_queues(&outgoing.topic);
             }
             attempts.has_timed_out |= matches!(error, Error::Call(CallError::Timeout { .. }));
-            Box::pin(self.stay_if_uncertain(&outgoing.topic, &error, &target, &mut attempts)).await;
-            let may_repeat = self.may_repeat(&error, &target, &attempts);
-            let pause = match error {
+            Box::pin(self.pin_if_maybe_stored(&outgoing.topic, &error, &target, &mut attempts))
+                .await;
+            let may_retry = self.may_retry(&error, &target, &attempts);
+            let backoff = match error {
                 // Another broker can be tried without a pause.
-                Error::Call(_) if attempts.counted + 1 == attempts.all => Duration::ZERO,
-                _ => attempts.pause,
+                Error::Call(_) if attempts.counted + 1 == attempts.total => Duration::ZERO,
+                _ => attempts.backoff,
             };
-            if !may_repeat || Instant::now() + pause >= attempts.deadline {
+            if !may_retry || Instant::now() + backoff >= attempts.deadline {
                 // The error has to say whether any attempt may have stored the message.
-                let error = uncertain
+                let error = ambiguous_error
                     .filter(|_| error.never_sent() || is_over_quota(&error))
                     .unwrap_or(error);
-                return Err(attempts.failed(&outgoing.topic, error));
+                return Err(attempts.into_error(&outgoing.topic, error));
             }
             if !error.never_sent() {
-                uncertain = Some(error);
+                ambiguous_error = Some(error);
             }
-            if attempts.all > 1 || !pause.is_zero() {
-                attempts.pause = (attempts.pause * 2).min(MAX_PAUSE);
-                tokio::time::sleep(pause.max(FIRST_PAUSE)).await;
+            if attempts.total > 1 || !backoff.is_zero() {
+                attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
+                tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
             }
-            self.refresh_route(&outgoing.topic, attempts.left() / 3)
+            self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
                 .await;
             result = self.attempt(outgoing, &target, &mut attempts).await;
         }
     }
 
-    /// A broker that has failed may have been removed or have a new address, which the name servers know first. If they
-    /// take longer than `wait`, the send goes on with the route that it has.
+    /// Refreshes the route, since a failed broker may have been removed or have a new address. If the name servers take
+    /// longer than `wait`, the send continues with its current route.
     async fn refresh_route(&self, topic: &str, wait: Duration) {
         let (core, topic) = (self.core.clone(), topic.to_owned());
         let refresh = async move { core.refresh_route(&topic, MAX_ROUTE_AGE).await };
@@ -265,53 +272,56 @@ impl Shared {
         let _ = tokio::time::timeout(wait, self.core.runtime.spawn(refresh)).await;
     }
 
-    /// Time limit of an attempt of a send that has `timeout`. `may_move`: another broker could take the message.
-    pub(super) fn attempt_limit(&self, may_move: bool, timeout: Duration) -> Duration {
+    /// The timeout of one attempt, given the whole send's `timeout` and whether another broker could take the message.
+    pub(super) fn attempt_timeout(&self, can_fail_over: bool, timeout: Duration) -> Duration {
         match self.settings.attempt_timeout {
             Some(limit) => limit,
-            None if may_move => failover_time(timeout.min(self.settings.timeout)),
+            None if can_fail_over => failover_time(timeout.min(self.settings.timeout)),
             None => timeout,
         }
     }
 
-    /// Binds a send to the queue that may have its message, if the topic has `dedup.window`.
-    async fn stay_if_uncertain(
+    /// If the topic deduplicates (`dedup.window`), pins the send to the queue that may already have its message.
+    async fn pin_if_maybe_stored(
         &self,
         topic: &str,
         error: &Error,
-        target: &Target<'_>,
-        attempts: &mut Attempts,
+        target: &SendTarget<'_>,
+        attempts: &mut SendAttempts,
     ) {
-        if attempts.uncertain.is_none() && may_have_stored(error) {
+        if attempts.maybe_stored_in.is_none() && may_have_stored(error) {
             let broker = attempts.brokers.last();
-            attempts.uncertain =
+            attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
-        let is_open = attempts.uncertain.is_some()
-            && !attempts.stays
-            && self.may_repeat(error, &Target::Any, attempts);
-        if is_open && (matches!(target, Target::Queue(_)) || self.may_reach_several_sets(topic)) {
-            // If no broker says whether there is a window, leaving a slow one would risk a duplicate and gain little.
-            let stays_in_doubt = attempts.has_timed_out && matches!(target, Target::Any);
-            let has_window = self.has_window(topic, attempts.deadline).await;
-            attempts.stays = has_window.unwrap_or(stays_in_doubt);
+        let may_pin = attempts.maybe_stored_in.is_some()
+            && !attempts.pinned_to_queue
+            && self.may_retry(error, &SendTarget::Any, attempts);
+        if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
+        {
+            // If it is unknown whether the topic deduplicates, failing over from a slow broker would risk a duplicate
+            // and gain little.
+            let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
+            let has_window = self.has_dedup_window(topic, attempts.deadline).await;
+            attempts.pinned_to_queue = has_window.unwrap_or(pin_if_unknown);
         }
     }
 
-    fn may_repeat(&self, error: &Error, target: &Target<'_>, attempts: &Attempts) -> bool {
+    fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
         }
-        let pinned = matches!(target, Target::Queue(_)) && !attempts.stays;
+        let retry_may_duplicate =
+            matches!(target, SendTarget::Queue(_)) && !attempts.pinned_to_queue;
         match error {
-            error if has_moved(error) => true,
-            // The attempt has waited for as long as it could.
+            error if is_master_change(error) => true,
+            // The attempt has already waited for the quota for as long as the deadline allows.
             error if is_over_quota(error) => false,
             Error::TopicNotFound { .. } => false,
             error if error.never_sent() => error.is_retryable(),
-            Error::Call(_) => !pinned && attempts.counted <= self.settings.retries,
+            Error::Call(_) => !retry_may_duplicate && attempts.counted <= self.settings.retries,
             Error::Refused { code, .. } => {
-                !pinned
+                !retry_may_duplicate
                     && attempts.counted <= self.settings.retries
                     && self.settings.retry_codes.contains(code)
             }
@@ -322,25 +332,28 @@ impl Shared {
     async fn attempt(
         &self,
         outgoing: &Outgoing,
-        target: &Target<'_>,
-        attempts: &mut Attempts,
+        target: &SendTarget<'_>,
+        attempts: &mut SendAttempts,
     ) -> Result<SendReceipt> {
-        attempts.all += 1;
+        attempts.total += 1;
         let route = self.route_until(&outgoing.topic, attempts.deadline).await?;
-        let last = attempts.brokers.last().map(String::as_str);
-        let bound = match target {
-            _ if attempts.stays => attempts.uncertain.clone(),
-            Target::Any => self.home_queue(&route, outgoing, attempts.deadline).await?,
+        let last_broker = attempts.brokers.last().map(String::as_str);
+        let required_queue = match target {
+            _ if attempts.pinned_to_queue => attempts.maybe_stored_in.clone(),
+            SendTarget::Any => {
+                self.dedup_queue(&route, outgoing, attempts.deadline)
+                    .await?
+            }
             _ => None,
         };
-        let queue = match &bound {
+        let queue = match &required_queue {
             Some(queue) => queue,
-            None => self.queue(&route, &outgoing.topic, target, last)?,
+            None => self.choose_queue(&route, &outgoing.topic, target, last_broker)?,
         };
         // The master may have been replaced while the previous send waited for it.
-        let is_hung = self.hung.contains(&queue.broker_name);
+        let is_hung = self.hung_brokers.contains(&queue.broker_name);
         if is_hung {
-            self.refresh_route(&outgoing.topic, attempts.left() / 3)
+            self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
                 .await;
         }
         let addr = match route
@@ -355,24 +368,24 @@ impl Shared {
                     .await?
             }
         };
-        attempts.at(queue);
-        let may_move = matches!(target, Target::Any)
-            && bound.is_none()
+        attempts.record_queue(queue);
+        let can_fail_over = matches!(target, SendTarget::Any)
+            && required_queue.is_none()
             && !attempts.has_timed_out
             && attempts.counted < self.settings.retries
             && self
-                .hung
+                .hung_brokers
                 .has_alternative(&route.writable, &queue.broker_name);
-        let limit = self.attempt_limit(may_move, attempts.deadline - attempts.begun);
+        let limit = self.attempt_timeout(can_fail_over, attempts.deadline - attempts.started);
         if outgoing.needs_delay_check() {
             let check = Box::pin(self.check_delay_level(&addr, outgoing));
-            self.prepare_within(limit.min(attempts.left()), queue, &addr, check)
+            self.prepare_within(limit.min(attempts.remaining()), queue, &addr, check)
                 .await?;
         }
-        self.before(outgoing, queue, &addr)?;
+        self.run_before_hooks(outgoing, queue, &addr)?;
         let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
-        let begun = Instant::now();
-        let is_ordered = !matches!(target, Target::Any);
+        let started = Instant::now();
+        let is_ordered = !matches!(target, SendTarget::Any);
         let answer = self
             .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline, limit)
             .await;
@@ -381,7 +394,7 @@ impl Shared {
         }
         let (result, answer) = match answer {
             Ok(answer) => (
-                SendReceipt::read(
+                SendReceipt::from_answer(
                     &self.core.settings,
                     &addr,
                     &answer,
@@ -392,31 +405,32 @@ impl Shared {
             ),
             Err(error) => (Err(Error::Call(error)), None),
         };
-        let elapsed = begun.elapsed();
-        self.after(outgoing, queue, &addr, &result, answer, elapsed);
+        let elapsed = started.elapsed();
+        self.run_after_hooks(outgoing, queue, &addr, &result, answer, elapsed);
         self.observe_attempt(queue, &result, elapsed);
-        if !result.as_ref().is_err_and(is_local) {
-            self.choice
+        if !result.as_ref().is_err_and(is_client_side) {
+            self.queue_selector
                 .record(&queue.broker_name, result.is_ok().then_some(elapsed));
         }
-        let may_repeat = !matches!(target, Target::Queue(_));
-        self.judge(&addr, result, attempts, may_repeat)
+        let may_retry = !matches!(target, SendTarget::Queue(_));
+        self.evaluate_attempt(&addr, result, attempts, may_retry)
     }
 
-    /// Counts an attempt. Returns an error if the receipt is not sufficient.
-    pub(super) fn judge(
+    /// Counts an attempt towards the retry limit. With `retry_if_unconfirmed`, turns an unconfirmed receipt into a
+    /// retryable error.
+    pub(super) fn evaluate_attempt(
         &self,
         addr: &str,
         result: Result<SendReceipt>,
-        attempts: &mut Attempts,
-        may_repeat: bool,
+        attempts: &mut SendAttempts,
+        may_retry: bool,
     ) -> Result<SendReceipt> {
         match result {
             Ok(receipt)
                 if receipt.status != SendStatus::Stored
                     && self.settings.retry_if_unconfirmed
                     && attempts.counted < self.settings.retries
-                    && may_repeat =>
+                    && may_retry =>
             {
                 attempts.counted += 1;
                 Err(Error::Refused {
@@ -426,7 +440,7 @@ impl Shared {
                 })
             }
             Err(error) => {
-                attempts.counted += u32::from(!error.never_sent() && !has_moved(&error));
+                attempts.counted += u32::from(!error.never_sent() && !is_master_change(&error));
                 Err(error)
             }
             ok => ok,
@@ -434,7 +448,7 @@ impl Shared {
     }
 
     /// Calls the hooks before an attempt.
-    pub(super) fn before(
+    pub(super) fn run_before_hooks(
         &self,
         outgoing: &Outgoing,
         queue: &MessageQueue,
@@ -444,15 +458,15 @@ impl Shared {
             return Ok(());
         }
         let sending = Sending::new(&self.group, queue, addr, outgoing);
-        let asked = self.hooks.iter().try_for_each(|hook| hook.before(&sending));
-        asked.map_err(|reason| Error::Forbidden {
+        let allowed = self.hooks.iter().try_for_each(|hook| hook.before(&sending));
+        allowed.map_err(|reason| Error::Forbidden {
             topic: outgoing.topic.clone(),
             reason,
         })
     }
 
     /// Calls the hooks after an attempt.
-    fn after(
+    fn run_after_hooks(
         &self,
         outgoing: &Outgoing,
         queue: &MessageQueue,
@@ -464,12 +478,12 @@ impl Shared {
         if self.hooks.is_empty() {
             return;
         }
-        let said = |key| answer.as_ref().and_then(|ext| ext.get(key));
+        let answer_field = |key| answer.as_ref().and_then(|ext| ext.get(key));
         let sent = Sent {
             result: result.as_ref(),
             elapsed,
-            region: said(property::MSG_REGION).unwrap_or("DefaultRegion"),
-            traced: said(property::TRACE_ON) != Some("false"),
+            region: answer_field(property::MSG_REGION).unwrap_or("DefaultRegion"),
+            traced: answer_field(property::TRACE_ON) != Some("false"),
         };
         let sending = Sending::new(&self.group, queue, addr, outgoing);
         for hook in &self.hooks {
@@ -487,7 +501,7 @@ impl Shared {
             .await
     }
 
-    /// As [`route`](Self::route), within the time of a send. A known route costs no timer.
+    /// As [`route`](Self::route), with a deadline. No timer is created if the route is cached.
     pub(super) async fn route_until(&self, topic: &str, deadline: Instant) -> Result<Arc<Route>> {
         match self.core.routes.get(topic) {
             Some(route) if !route.writable.is_empty() && self.topics.contains_key(topic) => {
@@ -501,44 +515,46 @@ impl Shared {
         }
     }
 
-    /// The next queue, if possible neither at a hung broker nor at that of the `last` attempt.
+    /// The next queue, if possible neither at a hung broker nor at `last_broker`.
     fn any_queue<'q>(
         &self,
         topic: &str,
         queues: &'q [MessageQueue],
-        last: Option<&str>,
+        last_broker: Option<&str>,
     ) -> Option<&'q MessageQueue> {
-        if self.hung.is_empty() {
-            return self.choice.choose(topic, queues, last);
+        if self.hung_brokers.is_empty() {
+            return self.queue_selector.choose(topic, queues, last_broker);
         }
-        let answers = |broker: &str| !self.hung.contains(broker);
-        if !self.choice.is_round_robin()
-            && let Some(quick) = self.choice.choose(topic, queues, last)
-            && answers(&quick.broker_name)
+        let is_responsive = |broker: &str| !self.hung_brokers.contains(broker);
+        if !self.queue_selector.is_round_robin()
+            && let Some(fast_queue) = self.queue_selector.choose(topic, queues, last_broker)
+            && is_responsive(&fast_queue.broker_name)
         {
-            return Some(quick);
+            return Some(fast_queue);
         }
-        self.choice
+        self.queue_selector
             .choose_among(topic, queues, |broker| {
-                answers(broker) && Some(broker) != last
+                is_responsive(broker) && Some(broker) != last_broker
             })
-            .or_else(|| self.choice.choose(topic, queues, last))
+            .or_else(|| self.queue_selector.choose(topic, queues, last_broker))
     }
 
-    pub(super) fn queue<'q>(
+    pub(super) fn choose_queue<'q>(
         &self,
         route: &'q Route,
         topic: &str,
-        target: &'q Target<'_>,
-        last: Option<&str>,
+        target: &'q SendTarget<'_>,
+        last_broker: Option<&str>,
     ) -> Result<&'q MessageQueue> {
         let queues = &route.writable;
-        let none = || Error::no_queue(topic, "send to");
+        let no_queue = || Error::no_queue(topic, "send to");
         match target {
-            Target::Any => self.any_queue(topic, queues, last).ok_or_else(none),
-            Target::Queue(queue) => Ok(queue),
-            Target::Selected(_) if queues.is_empty() => Err(none()),
-            Target::Selected(select) => {
+            SendTarget::Any => self
+                .any_queue(topic, queues, last_broker)
+                .ok_or_else(no_queue),
+            SendTarget::Queue(queue) => Ok(queue),
+            SendTarget::Selected(_) if queues.is_empty() => Err(no_queue()),
+            SendTarget::Selected(select) => {
                 let at =
                     panics::contain("the queue selector", || select(queues)).map_err(|panic| {
                         Error::invalid("queue selector", format!("panicked: {panic}"))
@@ -555,37 +571,37 @@ impl Shared {
 }
 
 /// Waits for a permit. `what` is the text of the error if there is none in time.
-pub(super) async fn acquire<P>(
+pub(super) async fn acquire_within<P>(
     permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
     what: impl Fn() -> String,
 ) -> Result<P> {
-    let begun = Instant::now();
-    let late = || Error::Timeout {
+    let started = Instant::now();
+    let timeout_error = || Error::Timeout {
         what: what(),
         after: timeout,
     };
     let permit = tokio::time::timeout(timeout, permit).await;
-    let permit = permit.map_err(|_| late())?;
+    let permit = permit.map_err(|_| timeout_error())?;
     let permit = permit.map_err(|_| Error::Closed)?;
     // The message would be sent, but there would be no time to wait for the answer.
-    if begun.elapsed() + SHORT >= timeout {
-        return Err(late());
+    if started.elapsed() + MIN_REMAINING_TIME >= timeout {
+        return Err(timeout_error());
     }
     Ok(permit)
 }
 
 /// Whether the client refused the attempt without trying the broker, which may therefore be healthy.
-fn is_local(error: &Error) -> bool {
+fn is_client_side(error: &Error) -> bool {
     matches!(
         error,
         Error::Call(CallError::BackingOff { .. } | CallError::TooMany { .. })
     )
 }
 
-/// Whether the broker has stored nothing because its role changes. A new master also lacks its slaves for a moment,
-/// and may have to read its log.
-pub(crate) fn has_moved(error: &Error) -> bool {
+/// Whether the broker refused the request, storing nothing, because of a change of master. That includes a new master
+/// that has no in-sync slaves yet, or is still reading its log.
+pub(crate) fn is_master_change(error: &Error) -> bool {
     matches!(
         error.refusal_kind(),
         Some(
@@ -597,49 +613,49 @@ pub(crate) fn has_moved(error: &Error) -> bool {
     )
 }
 
-impl Attempts {
-    pub(super) fn new(begun: Instant, timeout: Duration) -> Self {
+impl SendAttempts {
+    pub(super) fn new(started: Instant, timeout: Duration) -> Self {
         Self {
-            begun,
-            deadline: begun + timeout,
+            started,
+            deadline: started + timeout,
             counted: 0,
-            all: 0,
+            total: 0,
             brokers: Vec::new(),
             queue_id: 0,
-            uncertain: None,
-            stays: false,
+            maybe_stored_in: None,
+            pinned_to_queue: false,
             has_timed_out: false,
-            pause: FIRST_PAUSE,
+            backoff: INITIAL_BACKOFF,
         }
     }
 
     /// The state after a first attempt at this queue.
-    pub(super) fn first(begun: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
-        let mut attempts = Self::new(begun, timeout);
-        attempts.all = 1;
-        attempts.at(queue);
+    pub(super) fn after_first(started: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
+        let mut attempts = Self::new(started, timeout);
+        attempts.total = 1;
+        attempts.record_queue(queue);
         attempts
     }
 
-    fn left(&self) -> Duration {
+    fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    fn at(&mut self, queue: &MessageQueue) {
+    fn record_queue(&mut self, queue: &MessageQueue) {
         self.queue_id = queue.queue_id;
         if self.brokers.last() != Some(&queue.broker_name) {
             self.brokers.push(queue.broker_name.clone());
         }
     }
 
-    fn failed(self, topic: &str, error: Error) -> Error {
-        if self.all <= 1 && !matches!(error, Error::Call(_)) {
+    fn into_error(self, topic: &str, error: Error) -> Error {
+        if self.total <= 1 && !matches!(error, Error::Call(_)) {
             return error;
         }
         Error::SendFailed {
             topic: topic.to_owned(),
-            attempts: self.all,
-            elapsed: self.begun.elapsed(),
+            attempts: self.total,
+            elapsed: self.started.elapsed(),
             brokers: self.brokers.join(","),
             source: Box::new(error),
         }

@@ -1,4 +1,4 @@
-//! What the clones of a producer and its tasks share.
+//! The internal state of a `Producer`. The sibling modules implement the different kinds of send as methods on it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -8,14 +8,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::caches::{DedupTopics, HungBrokers, StrictOrderQueues};
 use super::destinations::Destinations;
-use super::known::{AllQueues, DedupTopics, HungBrokers};
-use super::lane_table::Lanes;
 use super::open_batches::Batcher;
-use super::queue_choice::QueueChoice;
-use super::quota_lines::Lines;
+use super::pending_queues::PendingQueues;
+use super::queue_choice::QueueSelector;
+use super::quota_waiters::QuotaWaitQueues;
 use super::settings::Settings;
-use super::transaction_state::Checker;
+use super::transaction_state::TransactionChecker;
 use crate::core::Core;
 use crate::figures::Sends;
 use crate::hooks::SendHook;
@@ -23,33 +23,35 @@ use crate::shutdown::Shutdown;
 use crate::trace::Tracer;
 
 /// The state that the clones of a producer and its tasks share.
-pub(crate) struct Shared {
+pub(crate) struct ProducerState {
     pub(crate) core: Arc<Core>,
     pub(crate) group: String,
     pub(crate) settings: Settings,
-    pub(super) choice: QueueChoice,
-    pub(super) hung: Arc<HungBrokers>,
+    pub(super) queue_selector: QueueSelector,
+    pub(super) hung_brokers: Arc<HungBrokers>,
     pub(super) in_flight: Arc<Semaphore>,
     /// Topics to which messages were sent. Their routes are refreshed regularly.
     pub(super) topics: DashMap<String, ()>,
     /// The queues and connections of these topics, for the fast path.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
-    /// The highest delay levels of brokers, by address, as far as they were asked.
+    /// The highest delay level of each broker that was queried, by address.
     pub(super) delay_levels: DashMap<String, i32>,
-    pub(super) all_queues: DashMap<String, AllQueues>,
+    pub(super) strict_order_queues: DashMap<String, StrictOrderQueues>,
     pub(super) dedup_topics: DedupTopics,
-    pub(super) checker: Option<Checker>,
-    pub(super) checks: Arc<Semaphore>,
-    pub(super) left: AtomicBool,
+    pub(super) transaction_checker: Option<TransactionChecker>,
+    pub(super) transaction_check_permits: Arc<Semaphore>,
+    pub(super) has_left_group: AtomicBool,
     pub(super) shutdown: Shutdown,
     pub(super) batcher: Option<Batcher>,
-    pub(super) lanes: Lanes,
-    pub(super) quota_lines: Lines,
-    pub(super) sends: Sends,
+    /// The messages of `send_keyed_batched` that wait for their batch.
+    pub(super) pending_queues: PendingQueues,
+    /// The sends that wait because a broker's quota is exceeded.
+    pub(super) quota_wait_queues: QuotaWaitQueues,
+    pub(super) send_counters: Sends,
     /// Cancelled when the producer ends, to send open batches at once.
-    pub(super) ending: CancellationToken,
+    pub(super) stopping: CancellationToken,
     /// The tasks that send batches, and the one that waits until batches are due.
-    pub(super) batching: TaskTracker,
+    pub(super) batch_tasks: TaskTracker,
     pub(crate) hooks: Vec<Arc<dyn SendHook>>,
     pub(super) tracer: Option<Arc<Tracer>>,
 }

@@ -1,5 +1,6 @@
-//! Transactions: a half message, the application's own work, then commit or rollback. Also answers the broker's
-//! checks.
+//! Transactional sends. The producer stores a *half message*, which consumers cannot see; the application does its
+//! work; then the producer commits or rolls back. If the broker gets no decision, it sends a *check*, which the
+//! application's checker callback answers.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 
-use super::outgoing::{Outgoing, Target};
+use super::outgoing::{Outgoing, SendTarget};
 use super::receipt::SendReceipt;
-use super::shared::Shared;
+use super::shared::ProducerState;
 use super::transaction_state::TransactionState;
 use crate::Delivery;
 use crate::error::{Error, Result};
@@ -29,7 +30,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// A message that waits to be committed or rolled back. If it is dropped before, the broker will ask the checker.
 #[must_use = "the broker asks about a transaction that is neither committed nor rolled back"]
 pub struct Transaction {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
     topic: String,
     properties: PropertiesBuf,
     receipt: SendReceipt,
@@ -74,21 +75,21 @@ impl Transaction {
             producer_group: &self.shared.group,
             tran_state_table_offset: self.receipt.queue_offset,
             commit_log_offset: offset_id.physical_offset,
-            commit_or_rollback: state.wire(),
+            commit_or_rollback: state.to_wire(),
             from_transaction_check: false,
             msg_id: &self.receipt.id,
-            transaction_id: self.receipt.given_id(),
+            transaction_id: self.receipt.broker_transaction_id(),
             bname: Some(broker),
         };
         let request = Command::request_with(request::END_TRANSACTION, &header);
-        tell(
+        notify_hooks(
             &self.shared.hooks,
             &TransactionEnd {
                 group: &self.shared.group,
                 topic: &self.topic,
                 broker_addr: &addr,
                 id: &self.receipt.id,
-                transaction_id: self.receipt.given_id(),
+                transaction_id: self.receipt.broker_transaction_id(),
                 state,
                 checked: false,
                 properties: self.properties.properties(),
@@ -106,8 +107,8 @@ impl std::fmt::Debug for Transaction {
     }
 }
 
-pub(super) async fn begin(shared: &Arc<Shared>, message: Message) -> Result<Transaction> {
-    if shared.checker.is_none() {
+pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Result<Transaction> {
+    if shared.transaction_checker.is_none() {
         return Err(Error::invalid(
             "transaction",
             "the producer was built without a transaction_checker",
@@ -117,7 +118,7 @@ pub(super) async fn begin(shared: &Arc<Shared>, message: Message) -> Result<Tran
     message.reserve(property::TRAN_MSG, "true");
     message.reserve(property::PGROUP, shared.group.clone());
     let outgoing = Outgoing::single(shared, message)?;
-    let receipt = shared.send(&outgoing, Target::Any).await?;
+    let receipt = shared.send(&outgoing, SendTarget::Any).await?;
     Ok(Transaction {
         shared: shared.clone(),
         topic: outgoing.topic,
@@ -126,15 +127,15 @@ pub(super) async fn begin(shared: &Arc<Shared>, message: Message) -> Result<Tran
     })
 }
 
-fn tell(hooks: &[Arc<dyn SendHook>], end: &TransactionEnd<'_>) {
+fn notify_hooks(hooks: &[Arc<dyn SendHook>], end: &TransactionEnd<'_>) {
     for hook in hooks {
         hook.transaction_ended(end);
     }
 }
 
 /// Calls the checker on a request of the broker, and reports its decision.
-pub(super) fn check(shared: &Shared, addr: String, check: Command) {
-    let Some(checker) = shared.checker.clone() else {
+pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
+    let Some(checker) = shared.transaction_checker.clone() else {
         tracing::warn!(
             group = shared.group,
             "a transaction check came to a producer without a transaction_checker"
@@ -142,7 +143,7 @@ pub(super) fn check(shared: &Shared, addr: String, check: Command) {
         return;
     };
     // If too many checks are running, this one is ignored, and the broker will ask again.
-    let Ok(permit) = shared.checks.clone().try_acquire_owned() else {
+    let Ok(permit) = shared.transaction_check_permits.clone().try_acquire_owned() else {
         return;
     };
     let (core, group) = (shared.core.clone(), shared.group.clone());
@@ -156,7 +157,7 @@ pub(super) fn check(shared: &Shared, addr: String, check: Command) {
                 MessageView::parse(check.body.clone()).map_err(|e| Error::bad_answer(&addr, e))?;
             let delivery = Delivery::new(&core.settings, view, None, 0, 0)
                 .map_err(|e| Error::bad_answer(&addr, e))?;
-            let (id, asked_of) = (delivery.id(), delivery.clone());
+            let (id, checked_message) = (delivery.id(), delivery.clone());
             // A panic counts as "unknown", and the broker will ask again.
             let checking = AssertUnwindSafe(async { checker(delivery).await });
             let (state, remark) = match checking.catch_unwind().await {
@@ -174,7 +175,7 @@ pub(super) fn check(shared: &Shared, addr: String, check: Command) {
                 producer_group: &group,
                 tran_state_table_offset: header.tran_state_table_offset,
                 commit_log_offset: header.commit_log_offset,
-                commit_or_rollback: state.wire(),
+                commit_or_rollback: state.to_wire(),
                 from_transaction_check: true,
                 msg_id: &id,
                 transaction_id: header.transaction_id,
@@ -184,17 +185,17 @@ pub(super) fn check(shared: &Shared, addr: String, check: Command) {
             if let Some(remark) = remark {
                 request = request.with_remark(remark);
             }
-            tell(
+            notify_hooks(
                 &hooks,
                 &TransactionEnd {
                     group: &group,
-                    topic: asked_of.topic(),
+                    topic: checked_message.topic(),
                     broker_addr: &addr,
                     id: &id,
                     transaction_id: header.transaction_id,
                     state,
                     checked: true,
-                    properties: asked_of.properties(),
+                    properties: checked_message.properties(),
                 },
             );
             let sent =

@@ -1,4 +1,4 @@
-//! What becomes of a transaction.
+//! The outcome of a transactional send, and the callback that reports it to a broker.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use minimq_protocol::header::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TRANSACT
 
 use crate::Delivery;
 
-pub(super) type Checker =
+/// The application's callback that decides a transaction whose outcome the broker has not received.
+pub(super) type TransactionChecker =
     Arc<dyn Fn(Delivery) -> BoxFuture<'static, TransactionState> + Send + Sync>;
 
 /// How a transaction ended.
@@ -22,7 +23,7 @@ pub enum TransactionState {
 }
 
 impl TransactionState {
-    pub(super) fn wire(self) -> i32 {
+    pub(super) fn to_wire(self) -> i32 {
         match self {
             Self::Commit => TRANSACTION_COMMIT,
             Self::Rollback => TRANSACTION_ROLLBACK,

@@ -4,16 +4,16 @@ use minimq_protocol::message_id::MAX_ID_LEN;
 
 use crate::core::Core;
 
-/// The unique key of a message.
+/// A message's unique id (the property `UNIQ_KEY`), stored inline to avoid an allocation for each send.
 pub(super) struct UniqueKey {
     text: [u8; MAX_ID_LEN],
     len: usize,
 }
 
 impl UniqueKey {
-    pub(super) fn new(core: &Core, now: i64) -> Self {
+    pub(super) fn new(core: &Core, now_ms: i64) -> Self {
         let mut text = [0; MAX_ID_LEN];
-        let len = core.unique_keys.write(now, &mut text).len();
+        let len = core.unique_keys.write(now_ms, &mut text).len();
         Self { text, len }
     }
 

@@ -1,4 +1,5 @@
-//! What a producer has learnt about brokers and topics.
+//! A producer's caches: which brokers are hung, which topics deduplicate, and the queue lists for strictly ordered
+//! sends.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::route::Route;
 
+/// The brokers at which a send has timed out. Sends avoid them until they answer again.
 #[derive(Default)]
 pub(super) struct HungBrokers {
     /// By broker name. The guard ends the task that probes the broker.
@@ -27,7 +29,7 @@ impl HungBrokers {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        // Additions and removals are counted, so the lock is not needed while there has been none.
+        // Skip the lock if no broker was ever added.
         self.changes() == 0 || self.probes.read().is_empty()
     }
 
@@ -49,23 +51,27 @@ impl HungBrokers {
     }
 }
 
-/// Which topics have a window. Brokers are asked only when that decides where a message goes.
+/// By topic: whether it has the attribute `dedup.window`. Brokers are asked only when this affects where a message is
+/// sent.
 #[derive(Default)]
-pub(super) struct DedupTopics(pub(super) DashMap<String, Arc<tokio::sync::Mutex<Known>>>);
+pub(super) struct DedupTopics(
+    pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,
+);
 
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct CachedDedupWindow {
     pub(super) has_window: Option<bool>,
-    /// Sends that want to know after this time ask again.
+    /// When the cached value expires.
     pub(super) valid_until: Option<Instant>,
 }
 
-/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order), whether their brokers are there or not.
+/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order), including those of brokers that
+/// are down.
 #[derive(Debug)]
-pub(super) struct AllQueues {
-    /// The route from which they were last updated. `None`: a broker has said that they may be out of date.
+pub(super) struct StrictOrderQueues {
+    /// The route from which the list was built. `None` after a broker has reported that the list may be stale.
     pub(super) route: Option<Arc<Route>>,
-    /// The number of queues of each broker that a route has had.
+    /// The queue count of every broker that has appeared in the topic's route.
     pub(super) counts: BTreeMap<String, i32>,
     pub(super) queues: Vec<MessageQueue>,
 }

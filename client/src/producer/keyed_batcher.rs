@@ -1,0 +1,228 @@
+//! Implements `Producer::send_keyed_batched`: batching that preserves the order of each key. Each destination queue has
+//! a pending queue of messages, and a task that keeps at most one batch in flight.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use dashmap::DashMap;
+use minimq_protocol::body::MessageQueue;
+use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::name;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
+
+use super::batch::estimated_size;
+use super::batching::Batching;
+use super::open_batches::BatchReceipt;
+use super::outgoing::{Outgoing, SendTarget};
+use super::pending_queues::{PendingQueue, PendingQueues, SendWaiter};
+use super::receipt::SendReceipt;
+use super::send::acquire_within;
+use super::shared::ProducerState;
+use crate::error::{Error, Result};
+use crate::message::Message;
+
+impl PendingQueues {
+    /// Allows `max_in_flight` pending messages, or two full batches if that is more.
+    pub(super) fn new(batching: Batching, max_in_flight: usize) -> Self {
+        let capacity = batching.max_messages.saturating_mul(2).max(max_in_flight);
+        Self {
+            batching,
+            admission_locks: DashMap::new(),
+            capacity: Arc::new(Semaphore::new(capacity.min(Semaphore::MAX_PERMITS))),
+            by_queue: Mutex::default(),
+        }
+    }
+}
+
+impl PendingQueue {
+    fn has_full_batch(&self, batching: Batching) -> bool {
+        self.waiting.len() >= batching.max_messages || self.bytes >= batching.max_bytes
+    }
+
+    /// Removes the first message, and those after it that can be in a batch with it.
+    fn take_batch(&mut self, batching: Batching) -> (Vec<Message>, Vec<SendWaiter>) {
+        let (mut messages, mut waiters, mut bytes) = (Vec::<Message>::new(), Vec::new(), 0);
+        while let Some((message, waiter)) = self.waiting.pop_front_if(|(next, _)| {
+            messages.first().is_none_or(|first| {
+                first.may_be_batched()
+                    && next.may_be_batched()
+                    && first.waits() == next.waits()
+                    && messages.len() < batching.max_messages
+                    && bytes + estimated_size(next) <= batching.max_bytes
+            })
+        }) {
+            bytes += estimated_size(&message);
+            messages.push(message);
+            waiters.push(waiter);
+        }
+        self.bytes -= bytes;
+        (messages, waiters)
+    }
+}
+
+/// Adds a message to the pending queue for its key, and waits for its receipt.
+pub(super) async fn send(
+    shared: &Arc<ProducerState>,
+    key: &str,
+    mut message: Message,
+) -> Result<SendReceipt> {
+    let (pending_queues, topic) = (&shared.pending_queues, shared.core.wrap(&message.topic));
+    // Validate here, so that an invalid message does not fail its whole batch.
+    shared.add_producer_properties(&mut message);
+    message.check(shared.settings.max_message_size)?;
+    message.properties(&"0".repeat(MAX_ID_LEN))?;
+    name::check_topic(&topic)?;
+    name::check_send_allowed(&topic)?;
+    let admission_lock = pending_queues
+        .admission_locks
+        .entry(topic.clone())
+        .or_default()
+        .clone();
+    let (result_sender, receipt) = oneshot::channel();
+    let enqueue = async {
+        // Without `unconstrained`, a task that has used up tokio's cooperative budget would yield before queuing for
+        // the lock, and could be overtaken.
+        let _guard = unconstrained(admission_lock.lock()).await;
+        let queue = shared.queue_of_key(&topic, key).await?;
+        let Ok(permit) = pending_queues.capacity.clone().acquire_owned().await else {
+            return Err(Error::Closed);
+        };
+        let mut by_queue = pending_queues.by_queue.lock();
+        if shared.stopping.is_cancelled() {
+            return Err(Error::Closed);
+        }
+        let pending = by_queue.entry(queue).or_insert_with_key(|queue| {
+            shared
+                .batch_tasks
+                .spawn_on(run(shared.clone(), queue.clone()), &shared.core.runtime);
+            PendingQueue::default()
+        });
+        pending.bytes += estimated_size(&message);
+        pending.waiting.push_back((
+            message,
+            SendWaiter {
+                key: key.to_owned(),
+                enqueued_at: Instant::now(),
+                result_sender,
+                _permit: permit,
+            },
+        ));
+        if pending.has_full_batch(pending_queues.batching) {
+            pending.batch_ready.notify_one();
+        }
+        Ok(())
+    };
+    let what =
+        || "there was no route, or no batch was sent to make room for another message".to_owned();
+    acquire_within(async { Ok(enqueue.await) }, shared.settings.timeout, what).await??;
+    receipt.await.unwrap_or(Err(Error::Closed))
+}
+
+/// Sends the batches of one pending queue until it is empty.
+async fn run(shared: Arc<ProducerState>, queue: MessageQueue) {
+    let PendingQueues {
+        batching,
+        by_queue: lanes,
+        ..
+    } = &shared.pending_queues;
+    // If the runtime ends, the senders get an error.
+    let mut guard = RemoveOnDrop(&shared, Some(&queue));
+    loop {
+        let next = {
+            let mut by_queue = lanes.lock();
+            let pending = by_queue
+                .get_mut(&queue)
+                .expect("only this task removes its lane");
+            let Some((_, first)) = pending.waiting.front() else {
+                by_queue.remove(&queue);
+                guard.1 = None;
+                return;
+            };
+            let remaining = batching.linger.saturating_sub(first.enqueued_at.elapsed());
+            match remaining.is_zero()
+                || pending.has_full_batch(*batching)
+                || shared.stopping.is_cancelled()
+            {
+                true => Ok(pending.take_batch(*batching)),
+                false => Err((remaining, pending.batch_ready.clone())),
+            }
+        };
+        match next {
+            Ok((messages, waiters)) => send_batch(&shared, &queue, messages, waiters).await,
+            Err((remaining, batch_ready)) => {
+                _ = tokio::time::timeout(
+                    remaining,
+                    shared.stopping.run_until_cancelled(batch_ready.notified()),
+                )
+                .await
+            }
+        }
+    }
+}
+
+/// Removes the pending queue if its task is dropped, which fails the waiting sends. `None` disarms the guard.
+struct RemoveOnDrop<'e>(&'e ProducerState, Option<&'e MessageQueue>);
+
+impl Drop for RemoveOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(queue) = self.1 {
+            self.0.pending_queues.by_queue.lock().remove(queue);
+        }
+    }
+}
+
+async fn send_batch(
+    shared: &ProducerState,
+    queue: &MessageQueue,
+    mut messages: Vec<Message>,
+    waiters: Vec<SendWaiter>,
+) {
+    let outgoing = match messages.len() {
+        1 => Outgoing::single(shared, messages.remove(0)),
+        _ => Outgoing::batch(shared, messages),
+    };
+    let sent = async { shared.send(&outgoing?, SendTarget::Queue(queue)).await }.await;
+    let sent = sent.map(|receipt| BatchReceipt::new(receipt, waiters.len()));
+    if let Err(error) = &sent {
+        fail_followers(
+            shared,
+            queue,
+            waiters.iter().map(|waiter| &*waiter.key).collect(),
+            error,
+        );
+    }
+    for (index, waiter) in waiters.into_iter().enumerate() {
+        // Its sender may have stopped waiting.
+        let _ = waiter.result_sender.send(
+            sent.as_ref()
+                .map(|receipt| receipt.receipt(index))
+                .map_err(Error::clone),
+        );
+    }
+}
+
+/// Fails the pending messages that share a key with a failed batch, because sending them would break that key's order.
+fn fail_followers(
+    shared: &ProducerState,
+    queue: &MessageQueue,
+    keys: HashSet<&str>,
+    error: &Error,
+) {
+    let mut by_queue = shared.pending_queues.by_queue.lock();
+    let Some(pending) = by_queue.get_mut(queue) else {
+        return;
+    };
+    for (message, waiter) in std::mem::take(&mut pending.waiting) {
+        if keys.contains(&*waiter.key) {
+            pending.bytes -= estimated_size(&message);
+            let _ = waiter.result_sender.send(Err(Error::EarlierFailed {
+                source: Box::new(error.clone()),
+            }));
+        } else {
+            pending.waiting.push_back((message, waiter));
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The data structures of `Producer::send_keyed_batched`. Each destination queue has a *pending queue* of messages that
+//! wait, in order, to be sent in a batch.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use dashmap::DashMap;
+use minimq_protocol::body::MessageQueue;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
+
+use super::batching::Batching;
+use super::receipt::SendReceipt;
+use crate::error::Result;
+use crate::message::Message;
+
+/// All pending queues of a producer.
+pub(super) struct PendingQueues {
+    pub(super) batching: Batching,
+    /// By topic: a fair lock that keeps sends in arrival order while they wait for a route or for capacity.
+    pub(super) admission_locks: DashMap<String, Arc<tokio::sync::Mutex<()>>>,
+    /// Limits the total number of pending messages.
+    pub(super) capacity: Arc<Semaphore>,
+    /// An entry exists while the task that sends its batches is running.
+    pub(super) by_queue: Mutex<HashMap<MessageQueue, PendingQueue>>,
+}
+
+#[derive(Default)]
+pub(super) struct PendingQueue {
+    pub(super) waiting: VecDeque<(Message, SendWaiter)>,
+    pub(super) bytes: usize,
+    /// Notified when enough messages for a full batch are waiting.
+    pub(super) batch_ready: Arc<Notify>,
+}
+
+/// The caller that waits for a pending message's receipt.
+pub(super) struct SendWaiter {
+    pub(super) key: String,
+    pub(super) enqueued_at: Instant,
+    pub(super) result_sender: oneshot::Sender<Result<SendReceipt>>,
+    pub(super) _permit: OwnedSemaphorePermit,
+}

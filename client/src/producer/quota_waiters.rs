@@ -1,0 +1,209 @@
+//! The wait queues for sends that a broker's quota (rate limit) has refused. After the broker's retry-after time, the
+//! sends resume in their original order: first one alone, and then with a window that grows with each send that is not
+//! refused.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::MessageQueue;
+use minimq_protocol::header::{FLAG_FOLLOWS, FLAG_RESUMES};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// Caps the broker's retry-after time, because the quota may be raised meanwhile.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// All wait queues of a producer.
+#[derive(Default)]
+pub(super) struct QuotaWaitQueues {
+    /// Keyed by the hash of topic and broker, and for ordered sends also the queue id. An entry exists while it has
+    /// sends.
+    by_key: Mutex<HashMap<u64, WaitQueue>>,
+    hasher: RandomState,
+    /// Tickets are sequence numbers that give the order of the sends.
+    next_ticket: AtomicU64,
+    /// The number of unfinished sends that have had to wait.
+    delayed: AtomicUsize,
+}
+
+#[derive(Default)]
+pub(super) struct WaitQueue {
+    /// By ticket. A send stays here until its request is written, so that the next one cannot overtake it on another thread.
+    waiting: BTreeMap<u64, Arc<Notify>>,
+    in_flight: usize,
+    throttle: Option<Box<Throttle>>,
+}
+
+/// The throttling of a wait queue after its latest refusal.
+pub(super) struct Throttle {
+    refusal: Command,
+    until: Instant,
+    /// How many sends may be in flight. Stays 0 until all sends that were in flight at the refusal have been answered,
+    /// since they may be older than the waiting sends.
+    window: usize,
+}
+
+/// One send's position in its wait queue. Dropping it wakes the next send.
+pub(super) struct QuotaWaiter<'l> {
+    wait_queues: &'l QuotaWaitQueues,
+    key: u64,
+    ticket: u64,
+    is_in_flight: bool,
+    /// Wakes this send. `None` until it first has to wait.
+    wake: Option<Arc<Notify>>,
+}
+
+impl QuotaWaitQueues {
+    pub(super) fn has_waiting_sends(&self) -> bool {
+        self.delayed.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) fn new_waiter(&self, queue: &MessageQueue, is_ordered: bool) -> QuotaWaiter<'_> {
+        let queue_id = is_ordered.then_some(queue.queue_id);
+        QuotaWaiter {
+            wait_queues: self,
+            key: self
+                .hasher
+                .hash_one((&queue.topic, &queue.broker_name, queue_id)),
+            ticket: self.next_ticket.fetch_add(1, Ordering::Relaxed),
+            is_in_flight: false,
+            wake: None,
+        }
+    }
+}
+
+impl WaitQueue {
+    fn wake_first(&self) {
+        if let Some((_, wake)) = self.waiting.first_key_value() {
+            wake.notify_one();
+        }
+    }
+
+    /// Counts a send as in flight, and returns the request flag by which the broker keeps the order: `FLAG_FOLLOWS` if
+    /// another send is in flight, `FLAG_RESUMES` if this send goes first after a refusal, otherwise 0.
+    fn start_send(&mut self) -> i32 {
+        self.in_flight += 1;
+        if self.in_flight > 1 {
+            return FLAG_FOLLOWS;
+        }
+        let Some(throttle) = &mut self.throttle else {
+            return 0;
+        };
+        throttle.window = throttle.window.max(1);
+        FLAG_RESUMES
+    }
+}
+
+impl QuotaWaiter<'_> {
+    /// Waits until the send may start, and returns its request flag. At `give_up_at`, fails with the latest refusal.
+    pub(super) async fn wait_until_allowed(
+        &mut self,
+        give_up_at: Instant,
+    ) -> Result<i32, Box<Command>> {
+        loop {
+            let (wake, until) = {
+                let mut by_key = self.wait_queues.by_key.lock();
+                let wait_queue = by_key.entry(self.key).or_default();
+                let Some(until) = self.blocked_until(wait_queue, give_up_at)? else {
+                    self.is_in_flight = true;
+                    return Ok(wait_queue.start_send());
+                };
+                (self.enqueue(wait_queue), until)
+            };
+            let _ = timeout_at(until, wake.notified()).await;
+        }
+    }
+
+    /// When to check again if the send is not woken earlier. `None` if it may start now.
+    fn blocked_until(
+        &self,
+        wait_queue: &WaitQueue,
+        give_up_at: Instant,
+    ) -> Result<Option<Instant>, Box<Command>> {
+        let Some(throttle) = &wait_queue.throttle else {
+            return Ok(None);
+        };
+        let now = Instant::now();
+        if now >= give_up_at {
+            return Err(Box::new(throttle.refusal.clone()));
+        }
+        let is_behind = wait_queue.waiting.range(..self.ticket).next().is_some();
+        if is_behind || wait_queue.in_flight >= throttle.window.max(1) {
+            return Ok(Some(give_up_at));
+        }
+        Ok((now < throttle.until).then(|| throttle.until.min(give_up_at)))
+    }
+
+    fn enqueue(&mut self, wait_queue: &mut WaitQueue) -> Arc<Notify> {
+        let wake = self.wake.get_or_insert_with(|| {
+            self.wait_queues.delayed.fetch_add(1, Ordering::Relaxed);
+            Arc::default()
+        });
+        wait_queue.waiting.insert(self.ticket, wake.clone());
+        wake.clone()
+    }
+
+    /// Runs `call`. After its first poll, which writes the request, lets the next waiting send proceed.
+    pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        let mut blocks_others = self.wake.is_some();
+        poll_fn(|cx| {
+            let polled = call.as_mut().poll(cx);
+            if std::mem::take(&mut blocks_others)
+                && let Some(wait_queue) = self.wait_queues.by_key.lock().get_mut(&self.key)
+            {
+                wait_queue.waiting.remove(&self.ticket);
+                wait_queue.wake_first();
+            }
+            polled
+        })
+        .await
+    }
+
+    pub(super) fn record_refusal(&mut self, refusal: Command, wait: Duration) {
+        let mut by_key = self.wait_queues.by_key.lock();
+        let wait_queue = by_key.entry(self.key).or_default();
+        wait_queue.in_flight -= usize::from(std::mem::take(&mut self.is_in_flight));
+        wait_queue.throttle = Some(Box::new(Throttle {
+            refusal,
+            until: Instant::now() + wait.min(MAX_BACKOFF),
+            window: 0,
+        }));
+        self.enqueue(wait_queue);
+        wait_queue.wake_first();
+    }
+}
+
+impl Drop for QuotaWaiter<'_> {
+    fn drop(&mut self) {
+        if self.wake.is_some() {
+            self.wait_queues.delayed.fetch_sub(1, Ordering::Relaxed);
+        }
+        let mut by_key = self.wait_queues.by_key.lock();
+        let Some(wait_queue) = by_key.get_mut(&self.key) else {
+            return;
+        };
+        wait_queue.waiting.remove(&self.ticket);
+        if self.is_in_flight {
+            wait_queue.in_flight -= 1;
+            if let Some(throttle) = wait_queue
+                .throttle
+                .as_mut()
+                .filter(|throttle| throttle.window > 0)
+            {
+                throttle.window += 1;
+            }
+        }
+        wait_queue.wake_first();
+        if wait_queue.in_flight == 0 && wait_queue.waiting.is_empty() {
+            by_key.remove(&self.key);
+        }
+    }
+}
