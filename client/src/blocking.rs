@@ -34,7 +34,7 @@ use crate::{
     PullConsumerBuilder, Received, Result, SendReceipt,
 };
 
-/// A runtime on a thread of its own. Both end when this is dropped.
+/// A tokio runtime on a dedicated thread. Both end when this is dropped.
 #[derive(Debug)]
 struct Background {
     runtime: tokio::runtime::Handle,
@@ -45,17 +45,17 @@ struct Background {
 impl Background {
     fn start() -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
-        let (made, runtime) = mpsc::channel();
+        let (handle_sender, runtime) = mpsc::channel();
         // Made and dropped on the new thread: tokio panics if a runtime is dropped in a task of another one.
         let serve = move || match tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
         {
             Ok(runtime) => {
-                let _ = made.send(Ok(runtime.handle().clone()));
+                let _ = handle_sender.send(Ok(runtime.handle().clone()));
                 let _ = runtime.block_on(stopped);
             }
-            Err(error) => drop(made.send(Err(error))),
+            Err(error) => drop(handle_sender.send(Err(error))),
         };
         let failed = |error| Error::io("starting the client's thread", error);
         let thread = thread::Builder::new().name("minimq-client".to_owned());
@@ -67,7 +67,8 @@ impl Background {
         })
     }
 
-    /// Waits on a channel, because `block_on` would panic in an asynchronous task.
+    /// Runs `work` on the runtime and blocks until it ends. Waits on a channel, because `block_on` would panic in an
+    /// asynchronous task.
     fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -85,8 +86,9 @@ impl Background {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// Waits for a shutdown. On the client's own thread it is dropped, and the handle in it ends in the background.
-    fn finish(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
+    /// Runs a shutdown and waits for it. On the client's own thread, which must not block, the future is dropped
+    /// instead, and the handle that it owns shuts down in the background.
+    fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }
 }
@@ -101,7 +103,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let client = self.client.clone();
         self.background
-            .finish(async move { client.shutdown().await });
+            .run_shutdown(async move { client.shutdown().await });
     }
 }
 
@@ -191,7 +193,7 @@ impl Drop for Producer {
     fn drop(&mut self) {
         let producer = self.producer.clone();
         let shutdown = async move { producer.shutdown().await };
-        self.shared.background.finish(shutdown);
+        self.shared.background.run_shutdown(shutdown);
     }
 }
 
@@ -260,11 +262,12 @@ impl Consumer {
         self.shared.background.run(committed)
     }
 
-    /// Does what a drop does, and so ends the iteration in other threads.
+    /// Commits what was acknowledged and leaves the group, as dropping the consumer does. Ends the iteration in other
+    /// threads.
     pub fn shutdown(&self) {
         let consumer = self.consumer.clone();
         let shutdown = async move { consumer.shutdown().await };
-        self.shared.background.finish(shutdown);
+        self.shared.background.run_shutdown(shutdown);
     }
 }
 

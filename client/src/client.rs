@@ -13,7 +13,7 @@ use crate::admin::Admin;
 use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder};
 use crate::core::Core;
 use crate::credentials::CredentialsSource;
-use crate::dialling::Dialling;
+use crate::dialling::Dialler;
 use crate::endpoint::{ENDPOINT, fetch_endpoint};
 use crate::error::{Error, Result};
 use crate::name_servers::NameServers;
@@ -55,7 +55,8 @@ impl Default for ClientBuilder {
     }
 }
 
-/// For a client that may be a part of a server. It does not dial the advertised addresses of its own process.
+/// A builder for a client that may be embedded in a server. The client reaches servers in its own process by their
+/// local addresses instead of their advertised ones.
 pub fn builder_inside_server() -> ClientBuilder {
     ClientBuilder {
         uses_local_addresses: true,
@@ -94,7 +95,7 @@ impl ClientBuilder {
         self
     }
 
-    /// The user or account that signs every request. Nodes also need [`tls_ca`](Self::tls_ca).
+    /// The user or account that signs every request. A cluster of mini-MQ nodes also requires [`tls_ca`](Self::tls_ca).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -208,10 +209,10 @@ impl ClientBuilder {
         }
         let features = self.settings.features;
         if self.tls.enable {
-            features.need("tls", "TLS")?;
+            features.require("tls", "TLS")?;
         }
         if let Some(url) = &self.settings.endpoint {
-            features.need("http-lookup", ENDPOINT)?;
+            features.require("http-lookup", ENDPOINT)?;
             addrs = fetch_endpoint(url, Duration::from_secs(3)).await?;
         }
         let name_servers = Arc::new(NameServers::new(&addrs));
@@ -239,11 +240,11 @@ impl ClientBuilder {
         };
         let requests = Arc::new(BrokerRequests::default());
         let remoting = Remoting::with_requests(remoting, requests.clone())?;
-        let dialling = Dialling {
+        let dialler = Dialler {
             name_servers: name_servers.clone(),
             uses_local_addresses: self.uses_local_addresses,
         };
-        set_opener(&remoting, dialling);
+        set_opener(&remoting, dialler);
         let core = Core::new(
             self.settings,
             name_servers,
@@ -378,8 +379,9 @@ impl Client {
         Admin::new(self.core.clone())
     }
 
-    /// Creates a topic with 8 queues on each broker set, and waits for its route. An existing topic stays as it is, so a service
-    /// can call this at every start. Only a new topic needs the right `Create`.
+    /// Creates a topic with 8 queues on each broker set (a master and its slaves), and waits for its route. An existing
+    /// topic is left unchanged, so a service can call this at every start. Only a new topic needs the `Create`
+    /// permission.
     ///
     /// For other settings, or if the name servers know several clusters, call [`Admin::create_topic_in_cluster`].
     ///
@@ -390,10 +392,11 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NoMaster`] while a broker set is away, unless the cluster has a catalog and another set runs.
+    /// [`Error::NoMaster`] while a broker set is down, unless the cluster has a catalog (cluster-wide configuration)
+    /// and another set is running.
     pub async fn create_topic(&self, topic: &str) -> Result<()> {
         self.core.check_open()?;
-        let topic = self.core.wrap(topic);
+        let topic = self.core.add_namespace(topic);
         self.admin().create_topic_unless_exists(&topic).await
     }
 
@@ -415,7 +418,7 @@ impl Client {
 
     /// The present queues of a topic, from a name server.
     pub async fn route(&self, topic: &str) -> Result<crate::route::Route> {
-        self.core.fetch_route(&self.core.wrap(topic)).await
+        self.core.fetch_route(&self.core.add_namespace(topic)).await
     }
 
     /// Shuts down all consumers and producers of this client, then closes all connections.

@@ -1,8 +1,8 @@
-//! The time.
+//! Wall-clock time in the form that the protocol's timestamps use.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// ms since 1970.
+/// The current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

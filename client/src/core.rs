@@ -25,12 +25,12 @@ use tokio_util::task::TaskTracker;
 use crate::delivery::Delivery;
 use crate::endpoint::fetch_endpoint;
 use crate::error::{Error, Result};
-use crate::fan_out::Updates;
-use crate::filter::Upload;
+use crate::fan_out::StateUpdates;
+use crate::filter::FilterUpload;
 use crate::heartbeats::send_heartbeats;
+use crate::lost_masters::poll_lost_masters;
 use crate::name_servers::NameServers;
 use crate::random;
-use crate::returning::look_for_masters;
 use crate::route_table::RouteTable;
 use crate::settings::Settings;
 use crate::shutdown::Shutdown;
@@ -42,14 +42,14 @@ pub(crate) const TRACE_GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 
 /// The interface between a consumer and the client.
 pub(crate) trait ConsumerMember: Send + Sync {
-    /// Its part of the heartbeat.
+    /// The consumer's entry in the client's heartbeat.
     fn heartbeat(&self) -> ConsumerData;
-    /// Topics whose routes it needs.
+    /// The topics whose routes the consumer needs.
     fn topics(&self) -> Vec<String>;
-    /// Called when the group or a route has changed, to share the queues again.
+    /// Triggers a rebalance. Called when the group's members or a route have changed.
     fn wake(&self);
     /// The filters to upload to filter servers.
-    fn uploads(&self) -> Vec<Upload>;
+    fn uploads(&self) -> Vec<FilterUpload>;
     /// Makes the consumer continue at these offsets.
     fn reset_offsets(
         &self,
@@ -66,7 +66,7 @@ pub(crate) trait ConsumerMember: Send + Sync {
         message: MessageView,
         broker: Option<String>,
     ) -> BoxFuture<'static, Option<ConsumeMessageDirectlyResult>>;
-    /// Whether its shutdown has begun.
+    /// Whether the consumer's shutdown has started.
     fn is_stopping(&self) -> bool;
     /// Shuts the consumer down.
     fn stop(&self) -> BoxFuture<'static, ()>;
@@ -74,7 +74,7 @@ pub(crate) trait ConsumerMember: Send + Sync {
 
 /// The interface between a producer and the client.
 pub(crate) trait ProducerMember: Send + Sync {
-    /// Topics whose routes it needs.
+    /// The topics whose routes the producer needs.
     fn topics(&self) -> Vec<String>;
     /// Asks the application about a transaction and sends the result to the broker at `addr`.
     fn check_transaction(&self, addr: String, check: Command);
@@ -94,16 +94,16 @@ pub(crate) struct Core {
     /// Requests that wait for a reply, by correlation id.
     pub(crate) replies: DashMap<String, oneshot::Sender<Result<Delivery>>>,
     /// The masters that have made a change while no slave was in sync.
-    pub(crate) without_slave: DashMap<String, ()>,
+    pub(crate) masters_without_slave: DashMap<String, ()>,
     pub(crate) unique_keys: UniqueKeyGenerator,
     /// Runs the clean-up after handles that were dropped.
     pub(crate) runtime: tokio::runtime::Handle,
-    cleaning: TaskTracker,
-    /// By address: the connection on which a broker has said that it has timers.
-    pub(crate) with_timers: DashMap<String, u64>,
-    pub(crate) heartbeats: Updates,
-    pub(crate) uploads: Updates,
-    pub(crate) heartbeat_wanted: Arc<Notify>,
+    cleanup_tasks: TaskTracker,
+    /// By broker address: the id of the connection on which the broker confirmed that it supports timed messages.
+    pub(crate) timer_support: DashMap<String, u64>,
+    pub(crate) heartbeats: StateUpdates,
+    pub(crate) uploads: StateUpdates,
+    pub(crate) heartbeat_requested: Arc<Notify>,
     /// For tasks that must not keep the client alive.
     pub(crate) weak: Weak<Core>,
     shutdown: Shutdown,
@@ -130,16 +130,16 @@ impl Core {
             producers: DashMap::new(),
             consumers: DashMap::new(),
             replies: DashMap::new(),
-            without_slave: DashMap::new(),
+            masters_without_slave: DashMap::new(),
             unique_keys: UniqueKeyGenerator::new(ip, std::process::id(), salt, zone),
             runtime: tokio::runtime::Handle::current(),
-            heartbeats: Updates::default(),
-            uploads: Updates::default(),
-            heartbeat_wanted: Arc::default(),
+            heartbeats: StateUpdates::default(),
+            uploads: StateUpdates::default(),
+            heartbeat_requested: Arc::default(),
             shutdown: Shutdown::default(),
             stopping: CancellationToken::new(),
-            cleaning: TaskTracker::new(),
-            with_timers: DashMap::new(),
+            cleanup_tasks: TaskTracker::new(),
+            timer_support: DashMap::new(),
         })
     }
 
@@ -148,9 +148,13 @@ impl Core {
         let weak = Arc::downgrade(self);
         self.spawn_until_stop(refresh_routes(weak.clone(), self.settings.route_refresh));
         self.spawn_until_stop(send_heartbeats(weak.clone()));
-        self.spawn_until_stop(look_for_masters(weak.clone()));
+        self.spawn_until_stop(poll_lost_masters(weak.clone()));
         if let Some(url) = self.settings.endpoint.clone() {
-            self.spawn_until_stop(ask_endpoint(weak, url, self.settings.endpoint_period));
+            self.spawn_until_stop(refresh_name_servers(
+                weak,
+                url,
+                self.settings.endpoint_period,
+            ));
         }
     }
 
@@ -159,8 +163,8 @@ impl Core {
     }
 
     /// Adds the client's namespace to a name.
-    pub(crate) fn wrap(&self, name: &str) -> String {
-        self.settings.wrap(name)
+    pub(crate) fn add_namespace(&self, name: &str) -> String {
+        self.settings.add_namespace(name)
     }
 
     /// Removes the client's namespace from a name.
@@ -169,7 +173,7 @@ impl Core {
     }
 
     pub(crate) fn check_open(&self) -> Result<()> {
-        if self.shutdown.has_begun() {
+        if self.shutdown.has_started() {
             return Err(Error::Closed);
         }
         Ok(())
@@ -183,20 +187,23 @@ impl Core {
         timeout: Duration,
     ) -> Result<Command> {
         let answer = self.remoting.call(addr, request, timeout).await?;
-        // As a send with `SendStatus::NoSlave` is stored, the change is made.
+        // The change was applied, though not replicated, so treat it as a success, like `SendStatus::NoSlave`.
         if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) {
-            if self.without_slave.insert(addr.to_owned(), ()).is_none() {
+            if self
+                .masters_without_slave
+                .insert(addr.to_owned(), ())
+                .is_none()
+            {
                 tracing::warn!(addr, "{}", answer.remark());
             }
             return Ok(answer);
         }
-        succeeded(addr, answer)
+        expect_success(addr, answer)
     }
 
-    /// Called after a route has changed. Sends a heartbeat to new brokers and makes consumers share their queues
-    /// again.
+    /// Called after a route has changed. Requests a heartbeat, for any new brokers, and makes the consumers rebalance.
     pub(crate) fn route_changed(&self) {
-        self.want_heartbeat();
+        self.request_heartbeat();
         for consumer in &self.consumers {
             consumer.wake();
         }
@@ -204,19 +211,22 @@ impl Core {
 
     /// The topics of all consumers, each once.
     pub(crate) fn consumed_topics(&self) -> BTreeSet<String> {
-        self.consumers.iter().flat_map(|one| one.topics()).collect()
+        self.consumers
+            .iter()
+            .flat_map(|member| member.topics())
+            .collect()
     }
 
     /// The topics whose routes are refreshed regularly.
     fn topics_in_use(&self) -> Vec<String> {
         let mut topics = self.consumed_topics();
-        topics.extend(self.producers.iter().flat_map(|one| one.topics()));
+        topics.extend(self.producers.iter().flat_map(|member| member.topics()));
         topics.into_iter().collect()
     }
 
     /// Finishes the work of a handle that was dropped. A shutdown of the client waits for that.
-    pub(crate) fn clean_up(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.cleaning.spawn_on(work, &self.runtime);
+    pub(crate) fn spawn_cleanup(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.cleanup_tasks.spawn_on(work, &self.runtime);
     }
 
     /// Shuts the client down in a task of its own, and waits for that.
@@ -225,33 +235,33 @@ impl Core {
             && let Some(running) = self.shutdown.begin()
         {
             self.runtime.spawn(async move {
-                core.wind_down().await;
+                core.stop_all().await;
                 drop(running);
             });
         }
-        self.shutdown.ended().await;
+        self.shutdown.wait_until_ended().await;
     }
 
-    async fn wind_down(self: Arc<Self>) {
+    async fn stop_all(self: Arc<Self>) {
         let consumers: Vec<_> = self
             .consumers
             .iter()
-            .map(|one| one.value().clone())
+            .map(|member| member.value().clone())
             .collect();
-        join_all(consumers.iter().map(|one| one.stop())).await;
-        self.cleaning.close();
-        self.cleaning.wait().await;
+        join_all(consumers.iter().map(|member| member.stop())).await;
+        self.cleanup_tasks.close();
+        self.cleanup_tasks.wait().await;
         // Producers of traces end last, because they send the traces of the others.
-        for tracing in [false, true] {
+        for is_trace_producer in [false, true] {
             let producers: Vec<_> = self
                 .producers
                 .iter()
-                .filter(|one| one.key().contains(TRACE_GROUP_PREFIX) == tracing)
-                .map(|one| one.value().clone())
+                .filter(|member| member.key().contains(TRACE_GROUP_PREFIX) == is_trace_producer)
+                .map(|member| member.value().clone())
                 .collect();
-            join_all(producers.into_iter().map(|one| one.stop())).await;
+            join_all(producers.into_iter().map(|member| member.stop())).await;
             // A producer that was dropped meanwhile is no longer in the table.
-            self.cleaning.wait().await;
+            self.cleanup_tasks.wait().await;
         }
         self.replies.clear();
         self.stopping.cancel();
@@ -266,15 +276,15 @@ impl Drop for Core {
 }
 
 /// Returns the answer if its code is 0, otherwise an error.
-pub(crate) fn succeeded(addr: &str, answer: Command) -> Result<Command> {
+pub(crate) fn expect_success(addr: &str, answer: Command) -> Result<Command> {
     if answer.code == response::SUCCESS {
         return Ok(answer);
     }
     Err(Error::refused(addr, &answer))
 }
 
-/// `None` if the request was refused with this code. Any other error stays one.
-pub(crate) fn unless_refused<T>(code: i32, result: Result<T>) -> Result<Option<T>> {
+/// Maps a refusal with `code` to `Ok(None)`. Other errors are passed on.
+pub(crate) fn none_if_refused<T>(code: i32, result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.code() == Some(code) => Ok(None),
         result => result.map(Some),
@@ -301,12 +311,12 @@ async fn refresh_routes(core: Weak<Core>, period: Duration) {
         tokio::time::sleep(period).await;
         let Some(core) = core.upgrade() else { return };
         let topics = core.topics_in_use();
-        let fresh = period.min(Duration::from_secs(1));
-        core.refresh_routes(&topics, fresh).await;
+        let max_age = period.min(Duration::from_secs(1));
+        core.refresh_routes(&topics, max_age).await;
     }
 }
 
-async fn ask_endpoint(core: Weak<Core>, url: String, period: Duration) {
+async fn refresh_name_servers(core: Weak<Core>, url: String, period: Duration) {
     loop {
         tokio::time::sleep(period).await;
         let Some(core) = core.upgrade() else { return };

@@ -1,4 +1,4 @@
-//! Where the credentials come from that sign a client's requests.
+//! The credentials that sign a client's requests: either fixed, or supplied by a callback of the application.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -34,16 +34,16 @@ impl CredentialsSource {
 /// Asks the application for the credentials of each request.
 pub(crate) struct Provider {
     provide: Box<dyn Fn() -> Credentials + Send + Sync>,
-    /// Used when `provide` panics.
+    /// The last credentials returned, which are used if `provide` panics.
     last: Mutex<Option<Credentials>>,
 }
 
-// Its panics are contained. Without this, `ClientBuilder` would not be unwind safe.
+// Panics of the callback are caught. Without this impl, `ClientBuilder` would not be unwind safe.
 impl RefUnwindSafe for Provider {}
 
 impl RequestSigner for Provider {
     fn sign(&self, request: &mut Command) {
-        if let Ok(credentials) = panics::contain("the credentials provider", &self.provide) {
+        if let Ok(credentials) = panics::catch_panic("the credentials provider", &self.provide) {
             credentials.sign(request);
             *self.last.lock() = Some(credentials);
         } else if let Some(last) = &*self.last.lock() {

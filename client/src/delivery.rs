@@ -10,32 +10,33 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, name};
 use minimq_protocol::{name as names, sys_flag};
 
-use crate::failure_notes::Failure;
+use crate::handler_failure::HandlerFailure;
 use crate::settings::Settings;
 
 /// A received message. Cheap to clone: clones share the memory.
 #[derive(Clone)]
 pub struct Delivery {
-    shared: Arc<Shared>,
+    shared: Arc<DeliveryInner>,
     /// How often the message has failed without being sent back to the broker.
     pub(crate) local_retries: i32,
     local_error: Option<Arc<str>>,
 }
 
-/// In one allocation, because a consumer clones every message that it hands out.
-struct Shared {
+/// The data that the clones of a delivery share. Kept in one allocation, because a consumer clones every message that
+/// it hands out.
+struct DeliveryInner {
     view: MessageView,
     body: Bytes,
     topic: Arc<str>,
     queue: Arc<MessageQueue>,
     min_offset: i64,
     max_offset: i64,
-    failure: Failure,
-    /// `None` if no consumer has fetched it.
+    failure: HandlerFailure,
+    /// `None` if the message was not fetched by a consumer.
     recipient: Option<Arc<Recipient>>,
 }
 
-/// The consumer of a message, as its span names it.
+/// The namespace and group of the consumer that fetched a message, for its OpenTelemetry span.
 #[cfg_attr(not(feature = "opentelemetry"), expect(dead_code))]
 pub(crate) struct Recipient {
     pub(crate) namespace: String,
@@ -60,13 +61,13 @@ impl Delivery {
         min_offset: i64,
         max_offset: i64,
     ) -> Result<Self, CompressionError> {
-        let body = Self::plain_body(settings, &view)?;
+        let body = Self::decompressed_body(settings, &view)?;
         Ok(Self::with_body(
             settings, view, body, queue, min_offset, max_offset,
         ))
     }
 
-    pub(crate) fn plain_body(
+    pub(crate) fn decompressed_body(
         settings: &Settings,
         view: &MessageView,
     ) -> Result<Bytes, CompressionError> {
@@ -74,9 +75,9 @@ impl Delivery {
             return Ok(view.body_bytes());
         }
         let kind = CompressionType::of_sys_flag(view.sys_flag())?;
-        settings.features.need_compression(kind)?;
+        settings.features.require_compression(kind)?;
         let mut body = view.plain_body(settings.max_plain_body)?.into_owned();
-        // The consumer's budget counts only the length.
+        // The consumer's memory budget counts the length, so release any excess capacity.
         body.shrink_to_fit();
         Ok(body.into())
     }
@@ -90,26 +91,26 @@ impl Delivery {
         min_offset: i64,
         max_offset: i64,
     ) -> Self {
-        let retried = view
+        let original_topic = view
             .topic()
             .starts_with(names::RETRY_PREFIX)
             .then(|| view.properties().get(name::RETRY_TOPIC))
             .flatten();
         let topic = settings
-            .strip_namespace(retried.unwrap_or(view.topic()))
+            .strip_namespace(original_topic.unwrap_or(view.topic()))
             .into();
         let queue = match queue {
             Some(queue) => queue.clone(),
             None => Arc::new(MessageQueue::new(view.topic(), "", view.queue_id())),
         };
-        let shared = Shared {
+        let shared = DeliveryInner {
             view,
             body,
             topic,
             queue,
             min_offset,
             max_offset,
-            failure: Failure::default(),
+            failure: HandlerFailure::default(),
             recipient: None,
         };
         Self {
@@ -134,7 +135,7 @@ impl Delivery {
         self.shared.recipient.as_deref()
     }
 
-    pub(crate) fn failure(&self) -> &Failure {
+    pub(crate) fn failure(&self) -> &HandlerFailure {
         &self.shared.failure
     }
 
@@ -222,21 +223,22 @@ impl Delivery {
         (self.local_error.as_deref()).or_else(|| self.property(name::LAST_ERROR))
     }
 
-    /// Counts a failure after which this process delivers it again.
-    pub(crate) fn failed_here(&mut self) {
+    /// Counts a failure that is retried in this process, without sending the message back to the broker.
+    pub(crate) fn record_local_failure(&mut self) {
         self.local_retries += 1;
         if let Some(text) = self.shared.failure.text() {
             self.local_error = Some(minimq_protocol::header::error_text(&text).into());
         }
     }
 
-    /// The text that a retry or a dead letter gets, unless it keeps the one that it has.
-    pub(crate) fn new_error(&self) -> Option<String> {
+    /// The error text recorded in this process, to attach to a retry or dead letter. With `None`, the message keeps its
+    /// stored text.
+    pub(crate) fn error_to_report(&self) -> Option<String> {
         let earlier = || self.local_error.as_deref().map(str::to_owned);
         self.shared.failure.text().or_else(earlier)
     }
 
-    /// Says why the handler rejects this message, or has it delivered again. A handler that returns an error need not.
+    /// Records why the handler rejects or retries this message. Not needed if the handler returns an error.
     pub fn explain(&self, why: impl std::fmt::Display) {
         self.shared.failure.set(why);
     }

@@ -60,7 +60,8 @@ impl Delivery {
     }
 }
 
-/// What producers and brokers would add to a [`Message`] on its way to a handler. See [`Delivery::builder`].
+/// Sets the metadata that producers and brokers would add to a [`Message`] on its way to a handler. See
+/// [`Delivery::builder`].
 ///
 /// A clone keeps the id, so it can stand for another delivery of the same message.
 #[derive(Debug, Clone)]

@@ -1,5 +1,7 @@
-//! How the address of a server becomes a connection. If the client was given a gateway, addresses are only names, and the gateway
-//! connects to them. Otherwise the client dials them, and checks that it has reached the broker that its name servers mean.
+//! Opens the client's connections. If the client was given a gateway (the proxy's port) in place of name servers, it
+//! dials the gateway and asks it to connect to the server. Otherwise it dials the server directly, and compares a
+//! broker's *fingerprint* (its identifier) with the one registered at the name servers, because behind mapped ports an
+//! address may lead to another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,28 +17,29 @@ use minimq_protocol::internal::gateway::SERVER_FIELD;
 use minimq_remoting::internal::{Attempt, NewConnection, Opened, Opener};
 use minimq_remoting::{CallError, Client as Remoting};
 
-use crate::name_servers::{NameServers, as_lookup};
+use crate::name_servers::{NameServers, with_lookup_fields};
 
-/// Begins the reason for which a connection to another cluster's broker fails.
+/// The prefix of the error text for a connection that has reached another cluster's broker.
 pub const WRONG_BROKER: &str = "another broker than the registered one answers";
 
-/// Shorter than the time limits of requests, so that a silent name server does not hide the reason of a refusal.
+/// Timeout for rechecking a fingerprint at the name servers. Shorter than request timeouts, so that the caller sees the
+/// wrong-broker error even if a name server hangs.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) struct Dialling {
+pub(crate) struct Dialler {
     pub(crate) name_servers: Arc<NameServers>,
     pub(crate) uses_local_addresses: bool,
 }
 
-impl Opener for Dialling {
+impl Opener for Dialler {
     fn open<'a>(&'a self, addr: &'a str, mut attempt: Attempt<'a>) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
             if self.name_servers.list().contains(&addr.into()) {
                 attempt.dial(addr).await
             } else if self.name_servers.behind_gateway().is_some() {
-                self.through_gateway(addr, attempt).await
+                self.dial_through_gateway(addr, attempt).await
             } else {
-                self.directly(addr, attempt).await
+                self.dial_directly(addr, attempt).await
             }
         })
     }
@@ -46,8 +49,8 @@ impl Opener for Dialling {
     }
 }
 
-impl Dialling {
-    async fn through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+impl Dialler {
+    async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
         let mut failures = Vec::new();
         for gateway in self.name_servers.chosen_first() {
             match select_server(&gateway, addr, &mut attempt).await {
@@ -58,50 +61,57 @@ impl Dialling {
         Err(failures.join("; ").into())
     }
 
-    async fn directly(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+    async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
         if fingerprints.expected_at(addr).is_some() {
-            let is_meant = self.is_meant(addr, &connection, remoting).await;
-            if !is_meant.map_err(|error| error.to_string())? {
-                return Err(self.wrong_broker(addr));
+            let is_expected_broker = self.is_expected_broker(addr, &connection, remoting).await;
+            if !is_expected_broker.map_err(|error| error.to_string())? {
+                return Err(self.wrong_broker_error(addr));
             }
-        } else if let Some(broker) = fingerprints.owner_of(addr)
+        } else if let Some(broker) = fingerprints.broker_of(addr)
             // A filter server runs beside its broker, so both addresses lead to the same cluster.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
-            && let Ok(false) = self.is_meant(&broker, &probe, remoting).await
+            && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await
         {
-            return Err(self.wrong_broker(&broker));
+            return Err(self.wrong_broker_error(&broker));
         }
         Ok(connection)
     }
 
     /// Whether the connection leads to the broker that has registered this address.
-    async fn is_meant(
+    async fn is_expected_broker(
         &self,
         addr: &str,
         connection: &NewConnection,
         remoting: &Remoting,
     ) -> Result<bool, CallError> {
-        let question = Command::request(request::GET_BROKER_FINGERPRINT);
-        let answer = connection.call(question).await?;
-        let found = answer.ext.get(FINGERPRINT_FIELD);
+        let query = Command::request(request::GET_BROKER_FINGERPRINT);
+        let answer = connection.call(query).await?;
+        let fingerprint = answer.ext.get(FINGERPRINT_FIELD);
         let expected = self.name_servers.fingerprints.expected_at(addr);
-        Ok(found == expected.as_deref() || self.is_registered(addr, found, remoting).await)
+        Ok(fingerprint == expected.as_deref()
+            || self.is_registered(addr, fingerprint, remoting).await)
     }
 
-    /// The broker may have been restored, moved or downgraded since the last route, and not every name server may know that yet.
-    async fn is_registered(&self, addr: &str, found: Option<&str>, remoting: &Remoting) -> bool {
+    /// Whether any name server now accepts this fingerprint for `addr`; if so, updates the cache. The broker may have
+    /// been restored, moved or downgraded since the last route, and not every name server may know that yet.
+    async fn is_registered(
+        &self,
+        addr: &str,
+        fingerprint: Option<&str>,
+        remoting: &Remoting,
+    ) -> bool {
         let servers = self.name_servers.list();
-        let lookup = as_lookup(Command::request(request::GET_BROKER_CLUSTER_INFO));
+        let lookup = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let mut answers = FuturesUnordered::new();
         for server in &servers {
             answers.push(remoting.call(server, lookup.clone(), CONFIRMATION_TIMEOUT));
         }
         while let Some(answer) = answers.next().await {
             if let Ok(answer) = answer
-                && confirms(&answer, addr, found)
+                && confirms(&answer, addr, fingerprint)
             {
                 self.name_servers.fingerprints.forget(addr);
                 self.name_servers.fingerprints.record(&answer);
@@ -111,7 +121,7 @@ impl Dialling {
         false
     }
 
-    fn wrong_broker(&self, addr: &str) -> Arc<str> {
+    fn wrong_broker_error(&self, addr: &str) -> Arc<str> {
         let servers = self.name_servers.list().join(";");
         format!(
             "{WRONG_BROKER} at {addr}, so nothing was sent to it. Behind mapped ports or a tunnel, give the address of the cluster's \
@@ -131,10 +141,10 @@ async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> 
     }
 }
 
-/// Whether a list of clusters has this address, with this fingerprint or without any.
-fn confirms(clusters: &Command, addr: &str, found: Option<&str>) -> bool {
+/// Whether a name server's cluster listing has `addr`, either with this fingerprint or without any.
+fn confirms(clusters: &Command, addr: &str, fingerprint: Option<&str>) -> bool {
     match fingerprints_in(clusters).find(|(listed, _)| *listed == addr) {
-        Some((_, registered)) => found == Some(registered),
+        Some((_, registered)) => fingerprint == Some(registered),
         None => ClusterInfo::from_json(&clusters.body).is_ok_and(|info| has_broker_at(&info, addr)),
     }
 }

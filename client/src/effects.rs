@@ -1,43 +1,45 @@
-//! Keeps [`Error::never_sent`] right for a call that makes several requests. The error of one request knows nothing of the others.
+//! Keeps [`Error::never_sent`] correct for a call that makes several requests. Applications use it to decide whether
+//! repeating the call is safe, so it must be false if any of the requests may have taken effect, even if the failed one
+//! was never sent.
 
 use crate::error::{Error, Result};
 
 /// Whether a call may have changed something so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Effects {
+pub(crate) enum SideEffects {
     #[default]
     None,
     Possible,
 }
 
-impl Effects {
-    /// The effects of requests that change something.
+impl SideEffects {
+    /// Combines the results of several mutating requests.
     pub(crate) fn of<T>(results: &[Result<T>]) -> Self {
         let mut effects = Self::None;
         results.iter().for_each(|result| effects.record(result));
         effects
     }
 
-    /// Adds the result of a request that changes something.
+    /// Records the result of one mutating request.
     pub(crate) fn record<T>(&mut self, result: &Result<T>) {
         if !result.as_ref().is_err_and(Error::never_sent) {
             *self = Self::Possible;
         }
     }
 
-    /// Turns the error of one request into that of the whole call.
-    pub(crate) fn error(self, error: Error) -> Error {
+    /// Wraps a never-sent error in `Error::Interrupted` if another request may have taken effect.
+    pub(crate) fn wrap_error(self, wrap_error: Error) -> Error {
         match self {
-            Self::Possible if error.never_sent() => Error::Interrupted {
-                source: Box::new(error),
+            Self::Possible if wrap_error.never_sent() => Error::Interrupted {
+                source: Box::new(wrap_error),
             },
-            _ => error,
+            _ => wrap_error,
         }
     }
 
-    /// Records the result of a change whose failure ends the call.
-    pub(crate) fn check<T>(&mut self, result: Result<T>) -> Result<T> {
+    /// Records the result of a mutating request, and returns it with `wrap_error` applied.
+    pub(crate) fn track<T>(&mut self, result: Result<T>) -> Result<T> {
         self.record(&result);
-        result.map_err(|error| self.error(error))
+        result.map_err(|error| self.wrap_error(error))
     }
 }

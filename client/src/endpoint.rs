@@ -1,4 +1,4 @@
-//! The list of name servers from an HTTP endpoint.
+//! Name server discovery through an HTTP endpoint. Without the Cargo feature `http-lookup`, a stub returns an error.
 
 #[cfg(feature = "http-lookup")]
 mod http;

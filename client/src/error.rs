@@ -10,10 +10,12 @@ use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_remoting::{CallError, SendError, TlsError};
 
-/// Follows the broker's words in the remark of [`Error::Refused`], before the kind. That variant cannot get another field.
-const KIND_BEGINS: &str = " [refusal: ";
-/// Parts of the remarks with which mini-MQ 0.1.1, which names no kind, says that another broker is master.
-const OTHER_MASTER: [&str; 2] = [
+/// Separates the broker's text from the refusal kind that is appended to the remark of [`Error::Refused`]. A new field
+/// in that variant would be a breaking change.
+const REFUSAL_KIND_PREFIX: &str = " [refusal: ";
+/// Substrings of the remarks with which mini-MQ 0.1.1, which sends no refusal kind, reports that another broker is
+/// master.
+const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
     "master in the place of this one",
     "its master takes the messages",
 ];
@@ -34,7 +36,8 @@ pub enum Error {
         /// The type, and where the body differs from it.
         reason: Arc<str>,
     },
-    /// The message was not sent, because it would have overtaken one with its key whose send has failed.
+    /// The message was not sent, because an earlier message with the same key has failed, and sending it would break
+    /// their order.
     #[error("not sent, because an earlier message with its key has failed: {source}")]
     EarlierFailed {
         /// The error of that message.
@@ -49,7 +52,7 @@ pub enum Error {
         source: CallError,
     },
     /// The topic is unknown to the name servers, and no broker creates topics automatically.
-    #[error("no name server knows topic {topic}: {}", with_own_link(.remark))]
+    #[error("no name server knows topic {topic}: {}", replace_faq_link(.remark))]
     TopicNotFound {
         /// The topic.
         topic: String,
@@ -79,7 +82,8 @@ pub enum Error {
         /// The broker's name.
         broker_name: String,
     },
-    /// A received message is no longer with this consumer, so the call had no effect on it.
+    /// This consumer's receipt for a message is no longer valid, for example after a redelivery, so the call had no
+    /// effect on the message.
     #[error("{reason}")]
     StaleReceipt {
         /// What the broker said.
@@ -129,19 +133,19 @@ pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
     /// A broker, name server or filter server refused a request.
-    #[error("{addr} answered code {code} ({}): {}", response::name(*.code).unwrap_or("unknown"), with_own_link(.remark))]
+    #[error("{addr} answered code {code} ({}): {}", response::name(*.code).unwrap_or("unknown"), replace_faq_link(.remark))]
     Refused {
-        /// Who refused.
+        /// The server's address.
         addr: String,
         /// Result code.
         code: i32,
-        /// Its reason.
+        /// The server's explanation.
         remark: String,
     },
     /// An answer could not be parsed.
     #[error("{addr} sent an answer that cannot be read: {reason}")]
     BadAnswer {
-        /// Who sent it.
+        /// The server's address.
         addr: String,
         /// What is wrong with it.
         reason: String,
@@ -165,7 +169,7 @@ pub enum Error {
     Timeout {
         /// What did not happen.
         what: String,
-        /// The time it had.
+        /// The time limit.
         after: Duration,
     },
     /// A topic or group name is not allowed.
@@ -228,7 +232,7 @@ pub enum Error {
         queue: MessageQueue,
         /// The offset that should have been stored.
         offset: i64,
-        /// Why it was not.
+        /// Why the offset was not stored.
         source: Box<Error>,
     },
     /// This consumer no longer owns the queue.
@@ -293,8 +297,9 @@ pub enum Error {
     },
 }
 
-/// Servers keep RocketMQ's remarks word for word for its clients. Our users find their remedies on another page than its FAQ.
-fn with_own_link(remark: &str) -> String {
+/// Replaces the link to RocketMQ's FAQ with our error reference. Servers keep RocketMQ's remarks verbatim for
+/// compatibility with its clients.
+fn replace_faq_link(remark: &str) -> String {
     match remark.split_once("\nSee http://rocketmq.apache.org/docs/faq/ for further details.") {
         Some((before, after)) => format!(
             "{}; see docs/reference/errors.md of mini-MQ{after}",
@@ -306,7 +311,7 @@ fn with_own_link(remark: &str) -> String {
 
 impl Error {
     /// Whether a broker does not know the present subscription yet. It will after the next heartbeat.
-    pub(crate) fn is_early(&self) -> bool {
+    pub(crate) fn is_subscription_unknown(&self) -> bool {
         use minimq_protocol::code::response;
         let codes = [
             response::SUBSCRIPTION_NOT_EXIST,
@@ -395,15 +400,17 @@ impl Error {
         }
     }
 
-    /// Why a broker refused the request, if the reason is its state and it has named it. Brokers of RocketMQ name none.
+    /// The broker state that caused a refusal, if the broker has reported one. RocketMQ brokers never do.
     pub fn refusal_kind(&self) -> Option<RefusalKind> {
         match self {
-            Error::Refused { code, remark, .. } => match remark.rsplit_once(KIND_BEGINS) {
+            Error::Refused { code, remark, .. } => match remark.rsplit_once(REFUSAL_KIND_PREFIX) {
                 Some((_, kind)) => RefusalKind::from_name(kind.strip_suffix(']')?),
                 None => {
-                    let has_moved = *code == response::SERVICE_NOT_AVAILABLE
-                        && OTHER_MASTER.iter().any(|part| remark.contains(part));
-                    has_moved.then_some(RefusalKind::NotMaster)
+                    let is_not_master = *code == response::SERVICE_NOT_AVAILABLE
+                        && LEGACY_NOT_MASTER_REMARKS
+                            .iter()
+                            .any(|part| remark.contains(part));
+                    is_not_master.then_some(RefusalKind::NotMaster)
                 }
             },
             Error::SendFailed { source, .. }
@@ -417,7 +424,7 @@ impl Error {
     /// The refusal that an answer contains.
     pub(crate) fn refused(addr: &str, answer: &Command) -> Self {
         let remark = match answer.ext.get(refusal::FIELD) {
-            Some(kind) => format!("{}{KIND_BEGINS}{kind}]", answer.remark()),
+            Some(kind) => format!("{}{REFUSAL_KIND_PREFIX}{kind}]", answer.remark()),
             None => answer.remark().to_owned(),
         };
         Error::Refused {

@@ -1,4 +1,4 @@
-//! [`ErrorKind`]: the errors in classes that an application can act on.
+//! [`ErrorKind`]: groups the client's errors into categories that an application can act on.
 
 use minimq_protocol::code::response;
 use minimq_remoting::{CallError, SendError};
@@ -11,7 +11,7 @@ use crate::error::Error;
 pub enum ErrorKind {
     /// Credentials are missing, the account is unknown or disabled, or the secret is wrong.
     Unauthenticated,
-    /// The account lacks a right.
+    /// The account lacks a permission.
     PermissionDenied,
     /// A setting, an argument or a message is not allowed.
     InvalidInput,
@@ -89,7 +89,8 @@ impl Error {
     }
 }
 
-/// Recognises a refusal by access control. Its codes also stand for failures that pass, so only the remark tells.
+/// Classifies a refusal by access control, or returns `None` for any other. The same result codes are used for
+/// transient failures, so the remark has to be inspected.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
     let names_exception = has_any(&[
@@ -111,8 +112,8 @@ fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
         }
         _ => false,
     };
-    let lacks_right = has_any(&["no permission", " permission for ", "only a Super user"]);
-    is_about_access.then_some(if lacks_right {
+    let lacks_permission = has_any(&["no permission", " permission for ", "only a Super user"]);
+    is_about_access.then_some(if lacks_permission {
         ErrorKind::PermissionDenied
     } else {
         ErrorKind::Unauthenticated

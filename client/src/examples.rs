@@ -1,5 +1,6 @@
-//! The examples, a page each. They are run as `cargo run -p minimq-client --example NAME` against `NAMESRV_ADDR`, or
-//! 127.0.0.1:9876; each checks what it shows and ends by itself, except `axum_service`, which runs until a signal.
+//! The crate's example programs, with one documentation page each. Run one with
+//! `cargo run -p minimq-client --example NAME`; it connects to `NAMESRV_ADDR`, or else to 127.0.0.1:9876. Each example
+//! verifies its result and exits, except `axum_service`, which runs until a signal.
 
 macro_rules! pages {
     ($($name:ident $title:literal)*) => {$(

@@ -1,4 +1,5 @@
-//! Tells many servers the same, so that one that hangs delays neither the others nor the caller.
+//! Sends requests such as heartbeats to many servers in parallel, so that a hung server delays neither the other
+//! servers nor the caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +13,22 @@ use minimq_remoting::CallError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::core::{Core, succeeded};
+use crate::core::{Core, expect_success};
 use crate::error::{Error, Result};
 
 /// How long a caller waits for the other servers after one has answered.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The result of a request that goes on whether or not this is awaited. [`Error::Closed`] if it was no longer needed.
-pub(crate) type Pending = Shared<BoxFuture<'static, Result<()>>>;
+/// The result of a background request, which runs whether or not this is awaited. [`Error::Closed`] if the request was
+/// no longer needed.
+pub(crate) type PendingRequest = Shared<BoxFuture<'static, Result<()>>>;
 
-/// Runs a request in its own task, which ends with the client. It must not hold the core while it waits.
+/// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` while it waits,
+/// as that would keep the client alive.
 pub(crate) fn spawn(
     core: &Core,
     request: impl Future<Output = Result<()>> + Send + 'static,
-) -> Pending {
+) -> PendingRequest {
     let request = core.stopping.clone().run_until_cancelled_owned(request);
     let task = core.runtime.spawn(request);
     task.map(|ended| ended.ok().flatten().unwrap_or(Err(Error::Closed)))
@@ -33,13 +36,13 @@ pub(crate) fn spawn(
         .shared()
 }
 
-/// Whether the server has accepted a request.
-pub(crate) fn accepted(addr: &str, answer: Result<Command, CallError>) -> Result<()> {
-    succeeded(addr, answer?).map(drop)
+/// Succeeds if the server has answered with success.
+pub(crate) fn check_accepted(addr: &str, answer: Result<Command, CallError>) -> Result<()> {
+    expect_success(addr, answer?).map(drop)
 }
 
 /// Waits for all requests, but at most for `timeout`, and for [`GRACE`] after the first answer.
-pub(crate) async fn wait(requests: Vec<Pending>, timeout: Duration) {
+pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     let mut requests = FuturesUnordered::from_iter(requests);
     let mut deadline = Instant::now() + timeout;
     while let Ok(Some(result)) = timeout_at(deadline, requests.next()).await {
@@ -49,34 +52,37 @@ pub(crate) async fn wait(requests: Vec<Pending>, timeout: Duration) {
     }
 }
 
-/// Requests that tell servers the client's present state. Each server has at most one in flight, so that an old state
-/// cannot overtake a new one, and one waiting, so that they do not pile up.
+/// Serialises the requests that send the client's current state to servers. Each server has at most one update in
+/// flight, so that an old state cannot overtake a new one, and at most one waiting, so that updates do not pile up.
 #[derive(Default)]
-pub(crate) struct Updates(DashMap<String, Arc<ServerUpdates>>);
+pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 
 #[derive(Default)]
 pub(crate) struct ServerUpdates {
     /// Held from before an update reads the state until it is answered or has timed out.
-    pub(crate) turn: tokio::sync::Mutex<()>,
-    waiting: Mutex<Option<Pending>>,
+    pub(crate) send_lock: tokio::sync::Mutex<()>,
+    waiting: Mutex<Option<PendingRequest>>,
 }
 
-impl Updates {
-    pub(crate) fn of(&self, addr: &str) -> Arc<ServerUpdates> {
+impl StateUpdates {
+    pub(crate) fn for_server(&self, addr: &str) -> Arc<ServerUpdates> {
         self.0.entry(addr.to_owned()).or_default().clone()
     }
 
-    /// Runs `update` in its turn. If another one is waiting, that stands for both, since it has not read the state yet.
+    /// Runs `update` after the one in flight. If an update is already waiting, returns that instead: it has not read
+    /// the state yet, so it covers both.
     pub(crate) fn start(
         &self,
         core: &Core,
         addr: &str,
         update: impl Future<Output = Result<()>> + Send + 'static,
-    ) -> Pending {
-        let server = self.of(addr);
-        let in_turn = server.clone().run_in_turn(update);
+    ) -> PendingRequest {
+        let server = self.for_server(addr);
+        let serialized = server.clone().run_exclusively(update);
         let mut waiting = server.waiting.lock();
-        waiting.get_or_insert_with(|| spawn(core, in_turn)).clone()
+        waiting
+            .get_or_insert_with(|| spawn(core, serialized))
+            .clone()
     }
 
     /// Keeps the table from growing as servers come and go.
@@ -86,8 +92,11 @@ impl Updates {
 }
 
 impl ServerUpdates {
-    async fn run_in_turn(self: Arc<Self>, update: impl Future<Output = Result<()>>) -> Result<()> {
-        let _turn = self.turn.lock().await;
+    async fn run_exclusively(
+        self: Arc<Self>,
+        update: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let _guard = self.send_lock.lock().await;
         *self.waiting.lock() = None;
         update.await
     }

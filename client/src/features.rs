@@ -4,7 +4,8 @@ use minimq_protocol::compression::{CompressionError, CompressionType};
 
 use crate::error::{Error, Result};
 
-/// Names of features. A value and not only `cfg`, so that a build with all features can test one without them.
+/// The names of the enabled features. A run-time value rather than only `cfg`, so that tests can simulate a build that
+/// lacks some.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Features(&'static [&'static str]);
 
@@ -23,14 +24,14 @@ impl Features {
     ]);
 
     /// Refuses the setting `what` if the build lacks the feature.
-    pub(crate) fn need(self, feature: &str, what: &'static str) -> Result<()> {
+    pub(crate) fn require(self, feature: &str, what: &'static str) -> Result<()> {
         match self.0.contains(&feature) {
             true => Ok(()),
             false => Err(missing(feature, what)),
         }
     }
 
-    pub(crate) fn need_compression(self, kind: CompressionType) -> Result<(), CompressionError> {
+    pub(crate) fn require_compression(self, kind: CompressionType) -> Result<(), CompressionError> {
         match self.0.contains(&kind.feature()) {
             true => Ok(()),
             false => Err(kind.missing()),

@@ -160,8 +160,8 @@ impl Subscription {
         })
     }
 
-    /// Increases the version when the consumer has other queues of the topic, so that brokers accept the change.
-    pub(crate) fn bump(&self) {
+    /// Increases the version after the consumer's queues in the topic have changed, so that brokers accept the change.
+    pub(crate) fn bump_version(&self) {
         self.version.fetch_max(now_ms(), Ordering::Relaxed);
     }
 
@@ -175,6 +175,7 @@ impl Subscription {
         self.version.load(Ordering::Relaxed)
     }
 
+    /// Whether the filter is WebAssembly, which uses RocketMQ's "class filter" protocol.
     pub(crate) fn is_class_filter(&self) -> bool {
         matches!(self.filter.kind, Kind::Wasm { .. })
     }
@@ -198,7 +199,7 @@ impl Subscription {
     }
 
     /// Whether a message with this tag matches. Needed because brokers only compare hashes of tags.
-    pub(crate) fn takes(&self, tag: Option<&str>) -> bool {
+    pub(crate) fn matches_tag(&self, tag: Option<&str>) -> bool {
         self.tags.matches(tag)
     }
 
@@ -214,9 +215,9 @@ impl Subscription {
         }
     }
 
-    pub(crate) fn upload(&self, group: &str) -> Option<Upload> {
+    pub(crate) fn upload(&self, group: &str) -> Option<FilterUpload> {
         match &self.filter.kind {
-            Kind::Wasm { name, module } => Some(Upload {
+            Kind::Wasm { name, module } => Some(FilterUpload {
                 group: group.to_owned(),
                 topic: self.topic.clone(),
                 name: name.clone(),
@@ -227,16 +228,16 @@ impl Subscription {
     }
 }
 
-/// A filter for filter servers.
+/// A WebAssembly filter to upload to filter servers.
 #[derive(Debug, Clone)]
-pub(crate) struct Upload {
+pub(crate) struct FilterUpload {
     pub(crate) group: String,
     pub(crate) topic: String,
     pub(crate) name: String,
     pub(crate) module: Bytes,
 }
 
-impl Upload {
+impl FilterUpload {
     pub(crate) fn request(&self) -> Command {
         let header = RegisterMessageFilterClassRequest {
             consumer_group: &self.group,
@@ -287,7 +288,7 @@ mod tests {
             (sql.expression_type(), sql.expression()),
             ("SQL92", "a > 1")
         );
-        assert!(sql.takes(None));
+        assert!(sql.matches_tag(None));
         let wasm = Subscription::new("t".into(), Filter::wasm("(module)").named("a.B")).unwrap();
         let data = wasm.data();
         assert!(data.class_filter_mode && data.tags_set.is_empty());

@@ -1,4 +1,5 @@
-//! [`Fingerprints`]: which broker the name servers mean by an address.
+//! [`Fingerprints`]: caches the fingerprint (identifier) that the name servers list for each broker address. The client
+//! compares it on connecting, to detect an address that leads to another cluster's broker.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +7,28 @@ use dashmap::DashMap;
 use minimq_protocol::Command;
 use minimq_protocol::internal::fingerprint::fingerprints_in;
 
-/// Servers of RocketMQ, and ours before 0.1.6, have no fingerprints. Their addresses are not checked.
+/// The expected fingerprints. RocketMQ, and mini-MQ before 0.1.6, have none, so their addresses are not checked.
 #[derive(Debug, Default)]
 pub(crate) struct Fingerprints {
     by_address: DashMap<String, String>,
-    /// The address of its broker, by that of a filter server.
-    owners: DashMap<String, String>,
+    /// Maps a filter server's address to that of its broker.
+    broker_by_filter_server: DashMap<String, String>,
 }
 
 impl Fingerprints {
-    /// Takes the fingerprints from a name server's answer.
+    /// Records the fingerprints in a name server's answer.
     pub(crate) fn record(&self, answer: &Command) {
         for (addr, fingerprint) in fingerprints_in(answer) {
             self.by_address.insert(addr.into(), fingerprint.into());
         }
     }
 
-    /// Takes a route's filter servers, which are listed by broker.
+    /// Records a route's filter servers. `table` lists them by broker address.
     pub(crate) fn record_filter_servers(&self, table: &BTreeMap<String, Vec<String>>) {
         for (broker, servers) in table {
             for server in servers {
-                self.owners.insert(server.clone(), broker.clone());
+                self.broker_by_filter_server
+                    .insert(server.clone(), broker.clone());
             }
         }
     }
@@ -40,8 +42,8 @@ impl Fingerprints {
     }
 
     /// The broker of a filter server, if that broker has a fingerprint.
-    pub(crate) fn owner_of(&self, filter_server: &str) -> Option<String> {
-        let broker = self.owners.get(filter_server)?.clone();
+    pub(crate) fn broker_of(&self, filter_server: &str) -> Option<String> {
+        let broker = self.broker_by_filter_server.get(filter_server)?.clone();
         self.by_address.contains_key(&broker).then_some(broker)
     }
 }

@@ -1,4 +1,5 @@
-//! Tells brokers which groups this client belongs to, and which it has left.
+//! Sends the heartbeats that register this client's producer and consumer groups at the brokers, and unregisters the
+//! groups that it leaves.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use minimq_remoting::Connection;
 
 use crate::core::{Core, VERSION};
 use crate::error::Error;
-use crate::fan_out::{self, Pending, accepted};
+use crate::fan_out::{self, PendingRequest, check_accepted};
 
 /// Shortest time between two heartbeats that were requested by events.
-const HEARTBEAT_GAP: Duration = Duration::from_millis(200);
+const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 enum Group {
@@ -25,11 +26,12 @@ enum Group {
 
 impl Core {
     /// Requests a heartbeat soon.
-    pub(crate) fn want_heartbeat(&self) {
-        self.heartbeat_wanted.notify_one();
+    pub(crate) fn request_heartbeat(&self) {
+        self.heartbeat_requested.notify_one();
     }
 
-    /// Sends a heartbeat to every known broker, and the filters to filter servers. Waits as [`fan_out::wait`] does.
+    /// Sends a heartbeat to every known broker, and uploads the consumers' filters to filter servers. Once one server
+    /// has answered, waits only briefly for the rest.
     pub(crate) async fn heartbeat(&self) {
         let mut requests = self.start_heartbeats();
         requests.extend(self.start_uploads());
@@ -37,12 +39,12 @@ impl Core {
     }
 
     /// As [`heartbeat`](Self::heartbeat), without the filters.
-    pub(crate) async fn heartbeat_alone(&self) {
+    pub(crate) async fn heartbeat_without_uploads(&self) {
         fan_out::wait(self.start_heartbeats(), self.settings.request_timeout).await;
     }
 
     /// Slaves get a heartbeat only if there are consumers.
-    fn start_heartbeats(&self) -> Vec<Pending> {
+    fn start_heartbeats(&self) -> Vec<PendingRequest> {
         self.heartbeats.forget_idle_servers();
         let has_consumers = !self.consumers.is_empty();
         let has_producers = !self.producers.is_empty();
@@ -53,18 +55,19 @@ impl Core {
             .collect()
     }
 
-    pub(crate) fn start_heartbeat(&self, broker: &str) -> Pending {
+    pub(crate) fn start_heartbeat(&self, broker: &str) -> PendingRequest {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {
-            // The groups are read only when there is a connection: a broker without one is not told of those that leave.
+            // Read the groups only after connecting. `unregister` skips brokers without a connection, so a list read
+            // earlier could register a group that has since been left.
             let connection = remoting.connect(&addr).await?;
             let data = core.upgrade().ok_or(Error::Closed)?.heartbeat_data();
             if data.producer_data_set.is_empty() && data.consumer_data_set.is_empty() {
                 return Err(Error::Closed);
             }
             let request = heartbeat_request(data.to_wire().into());
-            accepted(&addr, connection.call(request, timeout).await)
+            check_accepted(&addr, connection.call(request, timeout).await)
         };
         let heartbeat = heartbeat.inspect_err(|error| tracing::debug!(%error, "heartbeat failed"));
         self.heartbeats.start(self, broker, heartbeat)
@@ -77,9 +80,13 @@ impl Core {
             producer_data_set: self
                 .producers
                 .iter()
-                .map(|one| producer(one.key().clone()))
+                .map(|member| producer(member.key().clone()))
                 .collect(),
-            consumer_data_set: self.consumers.iter().map(|one| one.heartbeat()).collect(),
+            consumer_data_set: self
+                .consumers
+                .iter()
+                .map(|member| member.heartbeat())
+                .collect(),
         };
         data.producer_data_set
             .sort_by(|a, b| a.group_name.cmp(&b.group_name));
@@ -109,25 +116,31 @@ impl Core {
         fan_out::wait(requests, self.settings.request_timeout).await;
     }
 
-    fn start_unregistering(&self, addr: String, connection: Connection, group: Group) -> Pending {
+    fn start_unregistering(
+        &self,
+        addr: String,
+        connection: Connection,
+        group: Group,
+    ) -> PendingRequest {
         let request = group.unregister_request(&self.client_id);
-        let heartbeats = self.heartbeats.of(&addr);
+        let heartbeats = self.heartbeats.for_server(&addr);
         let (core, timeout) = (self.weak.clone(), self.settings.request_timeout);
         let unregistering = async move {
-            let rejoined = || core.upgrade().filter(|core| group.is_in(core));
-            // A heartbeat in flight may still name the group, and RocketMQ handles the two requests on different threads.
-            let turn = heartbeats.turn.lock().await;
+            let rejoined = || core.upgrade().filter(|core| group.is_registered(core));
+            // Wait for any heartbeat in flight: it may still list the group, and RocketMQ could process it after this
+            // request, on another thread.
+            let guard = heartbeats.send_lock.lock().await;
             if rejoined().is_some() {
                 return Err(Error::Closed);
             }
             let call = connection.start_call(request, timeout)?;
-            drop(turn);
+            drop(guard);
             let answer = call.await.map(|answer| *answer);
-            // The broker may have removed the new member, too.
+            // If the client has rejoined the group meanwhile, this request may have removed the new registration.
             if let Some(core) = rejoined() {
-                core.want_heartbeat();
+                core.request_heartbeat();
             }
-            accepted(&addr, answer)
+            check_accepted(&addr, answer)
         };
         let log = |error: &Error| tracing::debug!(%error, "unregistering failed");
         fan_out::spawn(self, unregistering.inspect_err(log))
@@ -135,7 +148,7 @@ impl Core {
 }
 
 impl Group {
-    fn is_in(&self, core: &Core) -> bool {
+    fn is_registered(&self, core: &Core) -> bool {
         match self {
             Self::Producer(name) => core.producers.contains_key(name),
             Self::Consumer(name) => core.consumers.contains_key(name),
@@ -156,12 +169,12 @@ impl Group {
     }
 }
 
-/// Brokers take what tools show of a client from its heartbeats. The version number stays that of RocketMQ 4.9.8, because
-/// brokers decide by it what a client understands.
+/// Builds a heartbeat with the language and library version that admin tools display. The protocol version stays that
+/// of RocketMQ 4.9.8, because brokers use it to decide what a client supports.
 fn heartbeat_request(body: bytes::Bytes) -> Command {
-    let mut beat = Command::request(request::HEART_BEAT).with_body(body);
-    beat.language = Language::Rust;
-    beat.with_ext(ClientVersions::FIELD, VERSION)
+    let mut heartbeat = Command::request(request::HEART_BEAT).with_body(body);
+    heartbeat.language = Language::Rust;
+    heartbeat.with_ext(ClientVersions::FIELD, VERSION)
 }
 
 /// Starts heartbeats and uploads regularly and on request. It waits for no server.
@@ -169,10 +182,10 @@ pub(crate) async fn send_heartbeats(core: Weak<Core>) {
     while let Some(core) = core.upgrade() {
         core.start_heartbeats();
         core.start_uploads();
-        let (period, wanted) = (core.settings.heartbeat, core.heartbeat_wanted.clone());
+        let (period, requested) = (core.settings.heartbeat, core.heartbeat_requested.clone());
         drop(core);
-        let gap = HEARTBEAT_GAP.min(period);
+        let gap = MIN_HEARTBEAT_INTERVAL.min(period);
         tokio::time::sleep(gap).await;
-        let _ = tokio::time::timeout(period - gap, wanted.notified()).await;
+        let _ = tokio::time::timeout(period - gap, requested.notified()).await;
     }
 }

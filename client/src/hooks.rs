@@ -40,17 +40,17 @@ impl MessageKind {
 pub struct Sending<'a> {
     /// The producer's group.
     pub group: &'a str,
-    /// Where it goes.
+    /// The destination queue.
     pub queue: &'a MessageQueue,
     /// The broker's address.
     pub broker_addr: &'a str,
     /// The unique key. For a batch, the keys are joined by `,`.
     pub id: &'a str,
-    /// Its kind.
+    /// The kind of message.
     pub kind: MessageKind,
     /// Bytes of the body as it is sent.
     pub body_len: usize,
-    /// Its properties, tag and keys among them.
+    /// The message's properties, including its tag and keys.
     pub properties: Properties<'a>,
 }
 
@@ -77,13 +77,13 @@ impl<'a> Sending<'a> {
 /// Result of an attempt to send.
 #[derive(Debug, Clone, Copy)]
 pub struct Sent<'a> {
-    /// Where it is stored, or why it is not.
+    /// The receipt, or the error of the attempt.
     pub result: Result<&'a SendReceipt, &'a Error>,
     /// Time taken.
     pub elapsed: Duration,
     /// The broker's region.
     pub region: &'a str,
-    /// Whether the broker wants it traced.
+    /// Whether the broker has message tracing enabled.
     pub traced: bool,
 }
 
@@ -100,9 +100,9 @@ pub struct TransactionEnd<'a> {
     pub id: &'a str,
     /// The broker's id of the transaction.
     pub transaction_id: Option<&'a str>,
-    /// How it ended.
+    /// The outcome of the transaction.
     pub state: TransactionState,
-    /// Whether the broker had asked.
+    /// Whether this is the answer to a broker's transaction check.
     pub checked: bool,
     /// The message's properties.
     pub properties: Properties<'a>,
@@ -140,7 +140,7 @@ pub struct Consuming<'a> {
     pub group: &'a str,
     /// Where the messages come from.
     pub queue: &'a MessageQueue,
-    /// An id of this run.
+    /// A unique id of this handler call.
     pub id: &'a str,
     /// The messages.
     pub deliveries: &'a [Delivery],
@@ -155,13 +155,13 @@ pub enum HandlerEnd {
     Failed,
     /// The handler was stopped after its time limit.
     TimedOut,
-    /// It panicked.
+    /// The handler panicked.
     Panicked,
 }
 
 /// Observes the handler of a consumer.
 pub trait ConsumeHook: Send + Sync {
-    /// The span in which the handler runs. The first hook that has one counts.
+    /// The span in which the handler runs. If several hooks return a span, the first is used.
     fn span(&self, consuming: &Consuming<'_>) -> Option<tracing::Span> {
         let _ = consuming;
         None

@@ -1,4 +1,4 @@
-//! Not for users: what our own tools need. It may change in any release.
+//! Re-exports for mini-MQ's own tools and servers. They are not part of the public API, and may change in any release.
 
 pub use minimq_remoting::internal::{CatalogClient, Draft};
 

@@ -22,8 +22,8 @@ impl Message {
 }
 
 impl Delivery {
-    /// Reads the body as JSON. If a handler returns this error, also inside another one, the message becomes a dead letter at
-    /// once, with the reason.
+    /// Parses the body as JSON. If a handler returns the resulting error, even wrapped in another error, the message
+    /// becomes a dead letter at once, with the reason attached.
     pub fn json<'d, T: Deserialize<'d>>(&'d self) -> Result<T> {
         let body = self.body();
         // Some writers begin with a byte order mark.

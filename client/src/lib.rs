@@ -62,9 +62,11 @@
 //!
 //! # What is guaranteed
 //!
-//! * **At least once.** A group passes a message only when your code has consumed it, or when it is a dead letter. A message that
-//!   cannot be unpacked becomes a dead letter or stops its queue. A concurrent handler that broadcasts gets each message once, even
-//!   if it fails.
+//! * **At least once.** A group moves past a message only when your code has consumed it, or when it is a dead letter.
+//!   A message
+//!   that cannot be decompressed becomes a dead letter or stops its queue. In broadcast mode, a concurrent handler gets
+//!   each
+//!   message once, even if it fails.
 //! * **From the start.** All that is sent after `run` or `start` has returned is delivered, even to a topic that comes later.
 //! * **No duplicates from a join or a stop,** if your handlers end within the [drain time](PushConsumerBuilder::drain). A crash, a
 //!   failover or a repeated send can cause them, so make handlers idempotent.
@@ -105,12 +107,11 @@ mod error;
 mod error_kind;
 #[cfg(doc)]
 pub mod examples;
-mod failure_notes;
 mod fan_out;
 mod features;
-mod figures;
 mod filter;
 mod fingerprints;
+mod handler_failure;
 mod heartbeats;
 pub mod hooks;
 #[doc(hidden)]
@@ -118,6 +119,7 @@ pub mod internal;
 #[cfg(feature = "json")]
 mod json;
 mod lookup;
+mod lost_masters;
 mod message;
 mod name_servers;
 mod panics;
@@ -128,11 +130,11 @@ mod queue_offsets;
 mod random;
 pub mod rebalance;
 mod requests;
-mod returning;
 pub mod route;
 mod route_table;
 mod settings;
 mod shutdown;
+mod stats;
 #[cfg(feature = "opentelemetry")]
 pub mod telemetry;
 mod time_limits;
@@ -151,7 +153,6 @@ pub use delivery::Delivery;
 pub use delivery_builder::DeliveryBuilder;
 pub use error::{Error, Result};
 pub use error_kind::ErrorKind;
-pub use figures::{ConsumerFigures, ProducerFigures};
 pub use filter::Filter;
 pub use message::Message;
 pub use minimq_protocol::SerializeType;
@@ -163,8 +164,9 @@ pub use producer::{
     Batching, Producer, ProducerBuilder, SendReceipt, SendStatus, Transaction, TransactionState,
     split_batch,
 };
+pub use stats::{ConsumerFigures, ProducerFigures};
 
-// What the signatures name from other crates, so that an application need not depend on those.
+// Types of other crates that appear in public signatures, so that an application need not depend on those crates.
 #[doc(no_inline)]
 pub use bytes::Bytes;
 #[doc(no_inline)]

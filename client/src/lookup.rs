@@ -18,7 +18,7 @@ use crate::route::{Route, any_address};
 use crate::route_table::FailedFetch;
 
 /// Shortest time between two refreshes of a route after errors of a consumer.
-const DOUBT_GAP: Duration = Duration::from_millis(700);
+const MIN_ERROR_REFRESH_INTERVAL: Duration = Duration::from_millis(700);
 
 impl Core {
     /// Gets a route from a name server, without changing the route table.
@@ -34,7 +34,7 @@ impl Core {
             accept_standard_json_only: Some(true),
         };
         let mut request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
-        // The route then names the master itself, and no balancer.
+        // For this language, the route lists the master's own address rather than a load balancer's.
         request.language = minimq_protocol::Language::Rust;
         let (addr, answer) = self
             .name_servers
@@ -70,8 +70,8 @@ impl Core {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let found = tokio::time::timeout_at(deadline, Box::pin(lookup)).await;
         found.unwrap_or_else(|_| {
-            // A lookup that is cut short says less than the failure of the one before.
-            if let Some(failed) = self.routes.unanswered.get(topic) {
+            // Prefer the error of the previous lookup, which is more informative than this timeout.
+            if let Some(failed) = self.routes.failed_fetches.get(topic) {
                 return Err(failed.error.clone());
             }
             let tried = self.name_servers.list().join(";");
@@ -92,8 +92,8 @@ impl Core {
         }
     }
 
-    /// Fetches the route in the background if a former master has passed the request on.
-    pub(crate) fn follow_forwarding(self: &Arc<Self>, answer: &Command, topic: &str) {
+    /// Refreshes the route in the background if the answer shows that a former master has forwarded the request.
+    pub(crate) fn refresh_route_if_forwarded(self: &Arc<Self>, answer: &Command, topic: &str) {
         if answer.ext.contains(minimq_protocol::refusal::FORWARDED) {
             let (core, topic) = (self.clone(), topic.to_owned());
             self.runtime
@@ -101,24 +101,24 @@ impl Core {
         }
     }
 
-    /// Fetches a route, unless that was done within the time `fresh`. If the topic no longer exists, its last route
-    /// is kept.
-    pub(crate) async fn refresh_route(&self, topic: &str, fresh: Duration) -> Result<Arc<Route>> {
-        let begun = Instant::now();
+    /// Fetches a route, unless the cached one is at most `max_age` old. If the topic no longer exists, its last route
+    /// stays in the cache.
+    pub(crate) async fn refresh_route(&self, topic: &str, max_age: Duration) -> Result<Arc<Route>> {
+        let started = Instant::now();
         let lock = self
             .routes
-            .fetching
+            .fetch_locks
             .entry(topic.into())
             .or_default()
             .clone();
         let _fetching = lock.lock().await;
-        if let Some(known) = self.routes.topics.get(topic)
-            && known.fetched + fresh >= begun
+        if let Some(cached) = self.routes.topics.get(topic)
+            && cached.fetched_at + max_age >= started
         {
-            return Ok(known.route.clone());
+            return Ok(cached.route.clone());
         }
-        if let Some(FailedFetch { ended, error }) = self.routes.unanswered.get(topic).as_deref()
-            && *ended >= begun
+        if let Some(FailedFetch { ended, error }) = self.routes.failed_fetches.get(topic).as_deref()
+            && *ended >= started
         {
             return Err(error.clone());
         }
@@ -128,9 +128,9 @@ impl Core {
                 ended: Instant::now(),
                 error: error.clone(),
             };
-            self.routes.unanswered.insert(topic.into(), failure);
+            self.routes.failed_fetches.insert(topic.into(), failure);
         } else {
-            self.routes.unanswered.remove(topic);
+            self.routes.failed_fetches.remove(topic);
         }
         let route = Arc::new(fetched?);
         if self.routes.put(topic, route.clone(), false) {
@@ -140,10 +140,10 @@ impl Core {
     }
 
     /// Refreshes several routes, eight at a time to spare the name servers.
-    pub(crate) async fn refresh_routes(&self, topics: &[String], fresh: Duration) {
-        for some in topics.chunks(8) {
-            join_all(some.iter().map(|topic| async move {
-                if let Err(error) = self.refresh_route(topic, fresh).await
+    pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
+        for chunk in topics.chunks(8) {
+            join_all(chunk.iter().map(|topic| async move {
+                if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
                     tracing::debug!(%topic, %error, "route not refreshed");
@@ -153,21 +153,24 @@ impl Core {
         }
     }
 
-    /// Refreshes a route after an error. All queues of a broker fail together, and the name servers may not know the
-    /// topic meanwhile, so the gap also counts from a refresh that failed.
-    pub(crate) async fn doubt_route(&self, topic: &str) {
-        if self.routes.doubt(topic, DOUBT_GAP) {
-            let _ = self.refresh_route(topic, DOUBT_GAP).await;
+    /// Refreshes a route after an error. Rate-limited, because all queues of a broker fail together. Failed refreshes
+    /// count towards the limit too, since the name servers may not know the topic meanwhile.
+    pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
+        if self
+            .routes
+            .allow_error_refresh(topic, MIN_ERROR_REFRESH_INTERVAL)
+        {
+            let _ = self.refresh_route(topic, MIN_ERROR_REFRESH_INTERVAL).await;
         }
     }
 
     /// The route for sending to a topic. If the topic does not exist, this is the route of the template from which
     /// brokers create it.
     pub(crate) async fn route_to_send(&self, topic: &str, queues: i32) -> Result<Arc<Route>> {
-        if let Some(known) = self.routes.topics.get(topic)
-            && !known.route.writable.is_empty()
+        if let Some(cached) = self.routes.topics.get(topic)
+            && !cached.route.writable.is_empty()
         {
-            return Ok(known.route.clone());
+            return Ok(cached.route.clone());
         }
         match self.refresh_route(topic, Duration::from_millis(200)).await {
             Err(missing @ Error::TopicNotFound { .. }) => {
@@ -191,7 +194,7 @@ impl Core {
         self.routes
             .topics
             .get(topic)
-            .is_some_and(|known| known.provisional)
+            .is_some_and(|cached| cached.provisional)
     }
 
     /// The address of a broker's master.

@@ -28,11 +28,11 @@ pub struct Message {
     pub(crate) flag: i32,
     tag: Option<String>,
     keys: String,
-    /// A key that would be read as several.
+    /// A key that contains a space, which separates keys. Kept so that the send can report it as invalid.
     key_with_blank: Option<Box<str>>,
     pub(crate) delay_level: i32,
     no_wait: bool,
-    /// The hooks have added their properties.
+    /// Whether the producer has added the properties of its hooks and its namespace.
     pub(crate) is_complete: bool,
     user: Vec<(String, String)>,
     /// Properties with reserved names. Only this library sets them.
@@ -93,7 +93,7 @@ impl Message {
     /// ```
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         let name = name.into();
-        self.user.retain(|(known, _)| *known != name);
+        self.user.retain(|(existing, _)| *existing != name);
         self.user.push((name, value.into()));
         self
     }
@@ -115,20 +115,21 @@ impl Message {
     /// let reminder = Message::new("reminders", "order-17").deliver_after(Duration::from_secs(15 * 60));
     /// ```
     pub fn deliver_after(self, delay: Duration) -> Self {
-        self.timed(name::TIMER_DELAY_MS, delay)
+        self.with_timer(name::TIMER_DELAY_MS, delay)
     }
 
     /// As [`deliver_after`](Self::deliver_after), at a time by the broker's clock. A time in the past means now.
     pub fn deliver_at(self, time: SystemTime) -> Self {
-        self.timed(
+        self.with_timer(
             name::TIMER_DELIVER_MS,
             time.duration_since(UNIX_EPOCH).unwrap_or_default(),
         )
     }
 
-    fn timed(mut self, property: &'static str, time: Duration) -> Self {
-        self.reserved.retain(|(known, _)| !WISHES.contains(known));
-        self.reserve(property, ms_text(time));
+    fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
+        self.reserved
+            .retain(|(existing, _)| !WISHES.contains(existing));
+        self.set_reserved(property, ms_text(time));
         self
     }
 
@@ -136,8 +137,8 @@ impl Message {
         self.reserved.iter().any(|(name, _)| WISHES.contains(name))
     }
 
-    /// Whether the application has set a property that asks for a time.
-    fn has_own_time(&self) -> bool {
+    /// Whether the application has set a timer property directly, with `property`.
+    fn has_user_timer_property(&self) -> bool {
         self.user
             .iter()
             .any(|(name, _)| WISHES.contains(&name.as_str()))
@@ -177,12 +178,12 @@ impl Message {
         self.property(DEDUP_ID, id)
     }
 
-    pub(crate) fn given_dedup_id(&self) -> Option<&str> {
+    pub(crate) fn get_dedup_id(&self) -> Option<&str> {
         let found = self.user.iter().find(|(name, _)| name == DEDUP_ID);
         found.map(|(_, id)| id.as_str())
     }
 
-    /// A number for the application.
+    /// Sets a number whose meaning is up to the application.
     pub fn flag(mut self, flag: i32) -> Self {
         self.flag = flag;
         self
@@ -207,13 +208,13 @@ impl Message {
     }
 
     pub(crate) fn add_unless_set(&mut self, (name, value): (String, String)) {
-        if self.user.iter().all(|(known, _)| *known != name) {
+        if self.user.iter().all(|(existing, _)| *existing != name) {
             self.user.push((name, value));
         }
     }
 
     pub(crate) fn is_delayed(&self) -> bool {
-        self.delay_level > 0 || self.is_timed() || self.has_own_time()
+        self.delay_level > 0 || self.is_timed() || self.has_user_timer_property()
     }
 
     /// Delayed messages, those with a priority and those for retry topics cannot be part of a batch.
@@ -221,7 +222,7 @@ impl Message {
         !self.is_delayed() && !self.has_priority() && !self.topic.starts_with(names::RETRY_PREFIX)
     }
 
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn waits_for_store(&self) -> bool {
         !self.no_wait
     }
 
@@ -230,8 +231,8 @@ impl Message {
         self
     }
 
-    pub(crate) fn reserve(&mut self, name: &'static str, value: impl Into<String>) {
-        self.reserved.retain(|(known, _)| *known != name);
+    pub(crate) fn set_reserved(&mut self, name: &'static str, value: impl Into<String>) {
+        self.reserved.retain(|(existing, _)| *existing != name);
         self.reserved.push((name, value.into()));
     }
 
@@ -241,7 +242,7 @@ impl Message {
     }
 
     pub(crate) fn reserved(&self, name: &str) -> Option<&str> {
-        let found = self.reserved.iter().find(|(known, _)| *known == name);
+        let found = self.reserved.iter().find(|(existing, _)| *existing == name);
         found.map(|(_, value)| value.as_str())
     }
 
@@ -262,7 +263,7 @@ impl Message {
         if self.body.is_empty() {
             return refuse("the body is empty".into());
         }
-        if self.is_timed() && (self.delay_level > 0 || self.has_own_time()) {
+        if self.is_timed() && (self.delay_level > 0 || self.has_user_timer_property()) {
             return refuse(
                 "it has a time, and also a delay level or a timer's property: choose one".into(),
             );

@@ -1,5 +1,6 @@
-//! The list of name servers. Chooses the one for requests, and another one if it does not answer (`MQClientAPIImpl`
-//! of RocketMQ 4.9.8).
+//! The client's list of name servers. Sends lookups to a preferred server, and fails over if it does not answer
+//! (`MQClientAPIImpl` of RocketMQ 4.9.8). The list may instead contain *gateways*: proxies through which all servers of
+//! the cluster are reached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::fingerprints::Fingerprints;
 use crate::random;
 
 /// How long a name server may take before the next one is asked too.
-const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// The name servers known.
 #[derive(Debug, Default)]
@@ -42,7 +43,7 @@ impl NameServers {
         servers
     }
 
-    /// Replaces the list and chooses a random name server. Ignores an empty list.
+    /// Replaces the list and chooses a random name server. Ignores an empty list. Returns whether the list has changed.
     pub(crate) fn replace(&self, text: &str) -> bool {
         let list = parse(text);
         let mut state = self.state.write();
@@ -66,19 +67,19 @@ impl NameServers {
         list
     }
 
-    /// The inner addresses of the name servers, if the last answer has come from a gateway.
+    /// The cluster-internal addresses of the name servers, if the last answer came from a gateway.
     pub(crate) fn behind_gateway(&self) -> Option<Vec<Arc<str>>> {
         self.state.read().behind_gateway.clone()
     }
 
-    /// Takes from an answer how the addresses in it are reached.
+    /// Records the broker fingerprints (identifiers) in an answer, and whether it came from a gateway.
     pub(crate) fn record(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
     }
 
-    /// Sends a request to the chosen name server. If it fails or is slow, asks the others too, each once. The first
-    /// answer counts, so the request must change nothing.
+    /// Sends a request to the chosen name server. If that fails or is slow, asks the others too, each once. Returns the
+    /// first answer and its server's address. The request must be read-only, since several servers may get it.
     pub(crate) async fn call(
         &self,
         remoting: &Remoting,
@@ -94,24 +95,25 @@ impl NameServers {
         let mut calls = FuturesUnordered::new();
         let mut last_error = None;
         loop {
-            if let Some(at) = unasked.next() {
-                let call = remoting.call(&list[at], as_lookup(request.clone()), timeout);
-                calls.push(async move { (at, call.await) });
+            if let Some(index) = unasked.next() {
+                let call =
+                    remoting.call(&list[index], with_lookup_fields(request.clone()), timeout);
+                calls.push(async move { (index, call.await) });
             }
-            match tokio::time::timeout(ASK_NEXT_AFTER, calls.next()).await {
-                Ok(Some((at, Ok(answer)))) => {
+            match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+                Ok(Some((index, Ok(answer)))) => {
                     self.record(&answer);
                     // Another gateway may still reach the name servers.
                     if answer.code == response::SERVICE_NOT_AVAILABLE
                         && answer.ext.contains(GATEWAY_FIELD)
                     {
-                        gateway_failure = Some((list[at].clone(), answer));
+                        gateway_failure = Some((list[index].clone(), answer));
                         continue;
                     }
-                    if at != first {
-                        self.choose(&list[at]);
+                    if index != first {
+                        self.choose(&list[index]);
                     }
-                    return Ok((list[at].clone(), answer));
+                    return Ok((list[index].clone(), answer));
                 }
                 Ok(Some((_, Err(error)))) => {
                     tracing::debug!(%error, "name server does not answer");
@@ -131,14 +133,15 @@ impl NameServers {
 
     fn choose(&self, addr: &Arc<str>) {
         let mut state = self.state.write();
-        if let Some(at) = state.list.iter().position(|one| one == addr) {
-            state.chosen = at;
+        if let Some(index) = state.list.iter().position(|listed| listed == addr) {
+            state.chosen = index;
         }
     }
 }
 
-/// Asks for inner addresses and for fingerprints. Servers that know neither ignore the fields.
-pub(crate) fn as_lookup(request: Command) -> Command {
+/// Adds the fields that request cluster-internal addresses and broker fingerprints. Servers without these extensions
+/// ignore them.
+pub(crate) fn with_lookup_fields(request: Command) -> Command {
     request
         .with_ext(KNOWS_GATEWAYS_FIELD, "true")
         .with_ext(FINGERPRINTS_FIELD, "true")
@@ -166,7 +169,7 @@ mod tests {
         let texts = |text| {
             parse(text)
                 .iter()
-                .map(|one| one.to_string())
+                .map(|listed| listed.to_string())
                 .collect::<Vec<_>>()
         };
         assert_eq!(texts("a:1;b:2; a:1;"), ["a:1", "b:2"]);

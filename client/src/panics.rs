@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Calls code of the application, which the log names `what`. A panic is logged, and returned as its text.
-pub(crate) fn contain<T>(what: &str, code: impl FnOnce() -> T) -> Result<T, String> {
+/// Calls application code. A panic is logged under the name `what`, and its message is returned as the error.
+pub(crate) fn catch_panic<T>(what: &str, code: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
         let panic = panic_text(&*panic);
         tracing::error!(%panic, "{what} panicked");

@@ -1,14 +1,14 @@
-//! The messages of a queue from the pull until they are consumed, as a data structure without time and network
-//! (`ProcessQueue` of RocketMQ 4.9.8). It never allows a commit beyond an unconsumed message.
+//! A consumer's buffer for one queue, which tracks messages from their pull until they are consumed (`ProcessQueue` of
+//! RocketMQ 4.9.8). A pure data structure without clocks or I/O. It never allows a commit beyond an unconsumed message.
 
 use std::collections::{BTreeMap, VecDeque};
 
 /// Limits of the unconsumed messages of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Limits {
-    /// Messages.
+pub(crate) struct BufferLimits {
+    /// Maximum number of messages.
     pub(crate) messages: usize,
-    /// Bytes of their bodies.
+    /// Maximum total size of the bodies.
     pub(crate) bytes: usize,
     /// Distance between the first and the last unconsumed message. `None` for ordered consumption.
     pub(crate) span: Option<i64>,
@@ -22,8 +22,8 @@ pub(crate) struct ProcessQueue<M> {
     /// Sizes of all messages that are not finished, by offset. They are waiting or being consumed.
     unfinished: BTreeMap<i64, usize>,
     bytes: usize,
-    /// Everything before it has been pulled.
-    next: i64,
+    /// The offset of the next pull.
+    next_offset: i64,
 }
 
 impl<M> ProcessQueue<M> {
@@ -33,23 +33,23 @@ impl<M> ProcessQueue<M> {
             waiting: VecDeque::new(),
             unfinished: BTreeMap::new(),
             bytes: 0,
-            next: start,
+            next_offset: start,
         }
     }
 
-    /// Adds pulled messages (offset, size, message) in the order of their offsets. The next pull starts at `next`.
-    /// Ignores messages before the offset up to which was pulled, because they were already added.
+    /// Adds pulled messages (offset, size, message) in offset order. The next pull starts at `next`. Ignores messages
+    /// below `next_offset`, which were already added.
     pub(crate) fn put(&mut self, messages: impl IntoIterator<Item = (i64, usize, M)>, next: i64) {
         for (offset, size, message) in messages {
-            if offset < self.next {
+            if offset < self.next_offset {
                 continue;
             }
             self.unfinished.insert(offset, size);
             self.bytes += size;
             self.waiting.push_back((offset, message));
-            self.next = offset + 1;
+            self.next_offset = offset + 1;
         }
-        self.next = self.next.max(next);
+        self.next_offset = self.next_offset.max(next);
     }
 
     /// Removes up to `max` waiting messages for consumption.
@@ -77,15 +77,19 @@ impl<M> ProcessQueue<M> {
 
     /// The offset to commit: that of the first unfinished message, or if there is none, the offset of the next pull.
     pub(crate) fn committable(&self) -> i64 {
-        self.unfinished.keys().next().copied().unwrap_or(self.next)
+        self.unfinished
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or(self.next_offset)
     }
 
     /// The offset of the next pull.
-    pub(crate) fn next(&self) -> i64 {
-        self.next
+    pub(crate) fn next_offset(&self) -> i64 {
+        self.next_offset
     }
 
-    /// Unfinished messages.
+    /// The number of unfinished messages.
     pub(crate) fn len(&self) -> usize {
         self.unfinished.len()
     }
@@ -109,7 +113,7 @@ impl<M> ProcessQueue<M> {
     }
 
     /// Whether pulling must pause. Always false if there are no messages.
-    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_full(&self, limits: &BufferLimits) -> bool {
         let Some((first, last)) = self.bounds() else {
             return false;
         };
@@ -125,7 +129,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: BufferLimits = BufferLimits {
         messages: 5,
         bytes: 1000,
         span: Some(20),
@@ -148,7 +152,7 @@ mod tests {
     fn a_stretch_without_matches_can_be_committed() {
         let mut queue = ProcessQueue::<()>::new(0);
         queue.put([], 100);
-        assert_eq!((queue.committable(), queue.next()), (100, 100));
+        assert_eq!((queue.committable(), queue.next_offset()), (100, 100));
     }
 
     #[test]
@@ -195,7 +199,7 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Pull(count, gap) if !queue.is_full(&LIMITS) => {
-                        let start = queue.next() + i64::from(gap);
+                        let start = queue.next_offset() + i64::from(gap);
                         let end = start + i64::from(count);
                         queue.put((start..end).map(|offset| (offset, 7, offset)), end);
                         unfinished.extend(start..end);
@@ -220,7 +224,7 @@ mod tests {
                     }
                     Step::Finish(_) | Step::PutBack(_) => {}
                 }
-                prop_assert_eq!(queue.committable(), unfinished.first().copied().unwrap_or(queue.next()));
+                prop_assert_eq!(queue.committable(), unfinished.first().copied().unwrap_or(queue.next_offset()));
                 prop_assert_eq!(queue.len(), unfinished.len());
                 prop_assert_eq!(queue.waiting() + out.len(), unfinished.len());
                 prop_assert_eq!(queue.bytes(), unfinished.len() * 7);
@@ -238,14 +242,14 @@ mod tests {
             gaps in proptest::collection::vec(0i64..5, 60),
             picks in proptest::collection::vec(any::<u8>(), 400),
         ) {
-            let limits = Limits { messages, bytes, span };
+            let limits = BufferLimits { messages, bytes, span };
             let mut offset = 0;
             let offsets: Vec<i64> = gaps.iter().map(|gap| { offset += 1 + gap; offset }).collect();
             let end = offset + 1;
             let (mut queue, mut out, mut done) = (ProcessQueue::new(0), Vec::new(), 0);
             for pick in picks.iter().cycle().take(4000) {
-                if !queue.is_full(&limits) && queue.next() < end {
-                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next()).take(batch).collect();
+                if !queue.is_full(&limits) && queue.next_offset() < end {
+                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
                     let upto = next.last().map_or(end, |last| last + 1);
                     queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
                 }
@@ -264,9 +268,9 @@ mod tests {
             }
             // In rare cases the random choices were not sufficient. Then alternate between the two steps.
             while done < offsets.len() {
-                let before = (queue.next(), queue.waiting(), out.len(), done);
-                if !queue.is_full(&limits) && queue.next() < end {
-                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next()).take(batch).collect();
+                let before = (queue.next_offset(), queue.waiting(), out.len(), done);
+                if !queue.is_full(&limits) && queue.next_offset() < end {
+                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
                     let upto = next.last().map_or(end, |last| last + 1);
                     queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
                 }
@@ -275,7 +279,7 @@ mod tests {
                     queue.finish(one);
                     done += 1;
                 }
-                prop_assert_ne!(before, (queue.next(), queue.waiting(), out.len(), done), "it is stuck");
+                prop_assert_ne!(before, (queue.next_offset(), queue.waiting(), out.len(), done), "it is stuck");
             }
             prop_assert_eq!((queue.len(), queue.bytes()), (0, 0));
         }

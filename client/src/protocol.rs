@@ -1,4 +1,5 @@
-//! The types of the wire protocol that this crate's signatures lead to, so that an application needs no other crate of mini-MQ.
+//! Re-exports the wire protocol types that appear in this crate's API, so that an application needs no other mini-MQ
+//! crate.
 //!
 //! [`body`] has the arguments and results of [`Admin`](crate::Admin). [`Command`] and [`code`] are for
 //! [raw requests](crate::Admin::raw).

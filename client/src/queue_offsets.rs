@@ -1,4 +1,5 @@
-//! Offsets of queues and groups at brokers, for consumers and administration.
+//! Requests for the offsets of queues and consumer groups, shared by consumers and `Admin`. Numbers in parentheses are
+//! request codes.
 
 use std::time::Duration;
 
@@ -11,30 +12,30 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::{Command, Header, NoHeader};
 
-use crate::core::{Core, header_of, unless_refused};
+use crate::core::{Core, header_of, none_if_refused};
 use crate::error::Result;
 
-/// Which broker answers a question about a queue.
+/// Which of a queue's brokers may answer an offset query.
 #[derive(Clone, Copy)]
-pub(crate) enum Source {
-    /// For the position of a consumer: a slave may be far behind.
+pub(crate) enum OffsetSource {
+    /// Only the master. Needed to position a consumer, because a slave may be far behind.
     Master,
-    /// A slave, while there is no master.
+    /// The master, or a slave while there is no master.
     Any,
 }
 
 impl Core {
     /// Sends a request to a broker of a queue. Returns the header of the answer.
-    async fn ask_about<H: for<'a> Header<'a>>(
+    async fn query_broker<H: for<'a> Header<'a>>(
         &self,
-        source: Source,
+        source: OffsetSource,
         queue: &MessageQueue,
         request: Command,
         timeout: Duration,
     ) -> Result<H> {
         let addr = match source {
-            Source::Master => self.master(&queue.topic, &queue.broker_name).await?,
-            Source::Any => self.master_or_slave(queue).await?,
+            OffsetSource::Master => self.master(&queue.topic, &queue.broker_name).await?,
+            OffsetSource::Any => self.master_or_slave(queue).await?,
         };
         header_of(&addr, &self.call(&addr, request, timeout).await?)
     }
@@ -42,7 +43,7 @@ impl Core {
     /// The offset after the last message of a queue (30).
     pub(crate) async fn max_offset(
         &self,
-        source: Source,
+        source: OffsetSource,
         queue: &MessageQueue,
         timeout: Duration,
     ) -> Result<i64> {
@@ -52,14 +53,15 @@ impl Core {
             bname: Some(&queue.broker_name),
         };
         let request = Command::request_with(request::GET_MAX_OFFSET, &header);
-        let answer: GetMaxOffsetResponse = self.ask_about(source, queue, request, timeout).await?;
+        let answer: GetMaxOffsetResponse =
+            self.query_broker(source, queue, request, timeout).await?;
         Ok(answer.offset)
     }
 
     /// The first offset of a queue (31).
     pub(crate) async fn min_offset(
         &self,
-        source: Source,
+        source: OffsetSource,
         queue: &MessageQueue,
         timeout: Duration,
     ) -> Result<i64> {
@@ -69,14 +71,15 @@ impl Core {
             bname: Some(&queue.broker_name),
         };
         let request = Command::request_with(request::GET_MIN_OFFSET, &header);
-        let answer: GetMinOffsetResponse = self.ask_about(source, queue, request, timeout).await?;
+        let answer: GetMinOffsetResponse =
+            self.query_broker(source, queue, request, timeout).await?;
         Ok(answer.offset)
     }
 
     /// Offset of the message nearest to a time, ms since 1970 (29). With the boundary `LOWER`, that of the first one from that time on.
     pub(crate) async fn offset_at(
         &self,
-        source: Source,
+        source: OffsetSource,
         queue: &MessageQueue,
         timestamp: i64,
         boundary_type: Option<&str>,
@@ -90,7 +93,8 @@ impl Core {
             bname: Some(&queue.broker_name),
         };
         let request = Command::request_with(request::SEARCH_OFFSET_BY_TIMESTAMP, &header);
-        let answer: SearchOffsetResponse = self.ask_about(source, queue, request, timeout).await?;
+        let answer: SearchOffsetResponse =
+            self.query_broker(source, queue, request, timeout).await?;
         Ok(answer.offset)
     }
 
@@ -101,11 +105,18 @@ impl Core {
         timestamp: i64,
         timeout: Duration,
     ) -> Result<i64> {
-        self.offset_at(Source::Master, queue, timestamp, Some("LOWER"), timeout)
-            .await
+        self.offset_at(
+            OffsetSource::Master,
+            queue,
+            timestamp,
+            Some("LOWER"),
+            timeout,
+        )
+        .await
     }
 
-    /// Whether a group has committed an offset in a queue. [`Self::stored_offset`] may also return one that the broker proposes.
+    /// Whether a group has committed an offset in a queue. In contrast, [`Self::stored_offset`] may also return a
+    /// default that the broker proposes.
     pub(crate) async fn has_stored_offset(
         &self,
         group: &str,
@@ -120,8 +131,10 @@ impl Core {
             bname: Some(&queue.broker_name),
         };
         let request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header);
-        let answer = self.ask_about(Source::Any, queue, request, timeout).await;
-        Ok(unless_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
+        let answer = self
+            .query_broker(OffsetSource::Any, queue, request, timeout)
+            .await;
+        Ok(none_if_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
     }
 
     /// Offset of a group in a queue at the broker `addr` (14). `None` only if there certainly is none.
@@ -142,7 +155,7 @@ impl Core {
         let request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header);
         let answer = self.call(addr, request, timeout).await;
         // Other errors must not be treated like a new group, because then messages would be skipped.
-        let Some(answer) = unless_refused(response::QUERY_NOT_FOUND, answer)? else {
+        let Some(answer) = none_if_refused(response::QUERY_NOT_FOUND, answer)? else {
             return Ok(None);
         };
         let found: QueryConsumerOffsetResponse = header_of(addr, &answer)?;
@@ -151,7 +164,7 @@ impl Core {
 }
 
 /// The request that stores a group's offset in a queue (15).
-pub(crate) fn store_offset(group: &str, queue: &MessageQueue, offset: i64) -> Command {
+pub(crate) fn commit_offset_request(group: &str, queue: &MessageQueue, offset: i64) -> Command {
     let header = UpdateConsumerOffsetRequest {
         consumer_group: group,
         topic: &queue.topic,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use md5::{Digest, Md5};
 use minimq_protocol::body::MessageQueue;
 
-/// How the members of a group share queues. All members must use the same.
+/// The strategy by which the members of a group divide the queues. All members must use the same strategy. A *room* is
+/// RocketMQ's "machine room": a data centre or zone.
 #[derive(Clone, Default)]
 #[must_use = "an allocation does nothing until a consumer is built with it"]
 pub enum Allocation {
@@ -19,7 +20,7 @@ pub enum Allocation {
     AverageByCircle,
     /// By a hash ring with this many virtual nodes for each member. If the members change, few queues move.
     ConsistentHash {
-        /// Virtual nodes for each member. Stock clients use 10.
+        /// Virtual nodes for each member. RocketMQ's clients use 10.
         virtual_nodes: usize,
     },
     /// Always these queues, whatever the other members do.
@@ -30,7 +31,7 @@ pub enum Allocation {
     Nearby {
         /// How queues are shared out within a room.
         inner: Box<Allocation>,
-        /// Who is where.
+        /// Maps brokers and clients to their rooms.
         rooms: Arc<dyn Rooms>,
     },
     /// A function of the application.
@@ -92,20 +93,20 @@ impl Allocation {
         queues.sort_by(java_queue_order);
         let mut ids = ids.to_vec();
         ids.sort_by(|a, b| java_order(a, b));
-        let mut part: Vec<MessageQueue> = Vec::new();
-        let mut member = false;
+        let mut assigned: Vec<MessageQueue> = Vec::new();
+        let mut is_member = false;
         // If a broker has not yet noticed the end of an old connection, it lists this client twice. The other members
         // leave both shares to it, so it must take both.
         for (index, _) in ids.iter().enumerate().filter(|(_, id)| *id == own) {
-            member = true;
+            is_member = true;
             for queue in self.share(own, index, &queues, &ids)? {
-                if !part.contains(&queue) {
-                    part.push(queue);
+                if !assigned.contains(&queue) {
+                    assigned.push(queue);
                 }
             }
         }
-        match member {
-            true => Ok(part),
+        match is_member {
+            true => Ok(assigned),
             false => Err(AllocationError::NotAMember(own.to_owned())),
         }
     }
@@ -117,7 +118,7 @@ impl Allocation {
         queues: &[MessageQueue],
         ids: &[String],
     ) -> Result<Vec<MessageQueue>, AllocationError> {
-        let part = |start: usize, len: usize| {
+        let slice = |start: usize, len: usize| {
             queues
                 .iter()
                 .skip(start)
@@ -127,17 +128,17 @@ impl Allocation {
         };
         Ok(match self {
             Allocation::Average => {
-                let (each, rest) = (queues.len() / ids.len(), queues.len() % ids.len());
+                let (per_member, remainder) = (queues.len() / ids.len(), queues.len() % ids.len());
                 let size = match queues.len() <= ids.len() {
                     true => 1,
-                    false => each + usize::from(index < rest),
+                    false => per_member + usize::from(index < remainder),
                 };
-                let start = if rest > 0 && index < rest {
+                let start = if remainder > 0 && index < remainder {
                     index * size
                 } else {
-                    index * size + rest
+                    index * size + remainder
                 };
-                part(start, size)
+                slice(start, size)
             }
             Allocation::AverageByCircle => queues
                 .iter()
@@ -155,29 +156,29 @@ impl Allocation {
             }
             Allocation::Fixed(queues) => queues.clone(),
             Allocation::MachineRoom(rooms) => {
-                let here = |queue: &&MessageQueue| {
+                let is_in_rooms = |queue: &&MessageQueue| {
                     let mut parts = queue.broker_name.split('@');
                     matches!((parts.next(), parts.next(), parts.next()), (Some(room), Some(_), None) if rooms.contains(room))
                 };
-                let queues: Vec<_> = queues.iter().filter(here).cloned().collect();
-                let (each, rest) = (queues.len() / ids.len(), queues.len() % ids.len());
-                let mut own: Vec<_> = queues
+                let queues: Vec<_> = queues.iter().filter(is_in_rooms).cloned().collect();
+                let (per_member, remainder) = (queues.len() / ids.len(), queues.len() % ids.len());
+                let mut assigned: Vec<_> = queues
                     .iter()
-                    .skip(index * each)
-                    .take(each)
+                    .skip(index * per_member)
+                    .take(per_member)
                     .cloned()
                     .collect();
-                if index < rest {
-                    own.extend(queues.get(index + ids.len() * each).cloned());
+                if index < remainder {
+                    assigned.extend(queues.get(index + ids.len() * per_member).cloned());
                 }
-                own
+                assigned
             }
             Allocation::Nearby { inner, rooms } => nearby(inner, &**rooms, own, queues, ids)?,
             Allocation::Custom(custom) => custom.allocate(own, queues, ids),
         })
     }
 
-    /// The name in stock clients.
+    /// The strategy's name in RocketMQ's clients.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -223,15 +224,15 @@ fn nearby(
             .push(id.clone());
     }
     let own_room = room(rooms.of_client(own), own)?;
-    let mut mine = Vec::new();
+    let mut assigned = Vec::new();
     for (room, queues) in &queues_of {
         match ids_of.get(room) {
-            Some(ids) if *room == own_room => mine.extend(inner.allocate(own, queues, ids)?),
+            Some(ids) if *room == own_room => assigned.extend(inner.allocate(own, queues, ids)?),
             Some(_) => {}
-            None => mine.extend(inner.allocate(own, queues, ids)?),
+            None => assigned.extend(inner.allocate(own, queues, ids)?),
         }
     }
-    Ok(mine)
+    Ok(assigned)
 }
 
 /// The hash ring: members by their hashes.

@@ -1,4 +1,5 @@
-//! Requests from brokers to this client: codes 39, 40, 220, 221, 307, 309, 326.
+//! Handles the requests that brokers send to this client: rebalance notifications, transaction checks, offset resets,
+//! status queries, direct consumption for admin tools, and replies of request-reply messaging.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -59,7 +60,7 @@ impl ServerRequests for BrokerRequests {
         if let Some(core) = self.core()
             && !(core.consumers.is_empty() && core.producers.is_empty())
         {
-            core.want_heartbeat();
+            core.request_heartbeat();
         }
     }
 
@@ -98,7 +99,7 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
             let consumer = core
                 .consumers
                 .get(header.group)
-                .map(|one| one.value().clone());
+                .map(|entry| entry.value().clone());
             if let Some(consumer) = consumer {
                 tokio::spawn(consumer.reset_offsets(header.topic.to_owned(), body.offset_table));
             }
@@ -134,7 +135,7 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
         }
         request::CONSUME_MESSAGE_DIRECTLY => consume_directly(core, command, answers)?,
         request::PUSH_REPLY_MESSAGE_TO_CLIENT => {
-            reply_arrived(core, command)?;
+            handle_reply(core, command)?;
             answers.answer(
                 command.id(),
                 Command::response_to(command, response::SUCCESS),
@@ -168,7 +169,7 @@ fn check_transaction(core: &Arc<Core>, command: &Command, peer: &str) {
     };
     let properties = message.properties();
     let group = properties.get(name::PGROUP).unwrap_or_default();
-    match core.producers.get(group).map(|one| one.value().clone()) {
+    match core.producers.get(group).map(|entry| entry.value().clone()) {
         Some(producer) => producer.check_transaction(peer.to_string(), command.clone()),
         None => {
             tracing::warn!(%peer, %group, "a transaction check is for a producer group that is not here")
@@ -186,7 +187,7 @@ fn consume_directly(
     let consumer = core
         .consumers
         .get(header.consumer_group)
-        .map(|one| one.value().clone())
+        .map(|entry| entry.value().clone())
         .ok_or_else(|| no_such_group(header.consumer_group))?;
     let running = consumer.consume_directly(message, header.broker_name.map(str::to_owned));
     let id = command.id();
@@ -207,7 +208,7 @@ fn consume_directly(
 }
 
 /// Handles a reply that a broker forwards: rebuilds the message and passes it to the caller that waits for it.
-fn reply_arrived(core: &Arc<Core>, command: &Command) -> Result<(), String> {
+fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     let header: ReplyMessageRequest = header(command)?;
     let mut properties = PropertiesBuf::new();
     properties.push_text(header.properties.unwrap_or_default());
@@ -248,8 +249,8 @@ fn reply_arrived(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
     let reply = Delivery::new(&core.settings, view, None, 0, 0).map_err(|error| error.to_string());
-    let read = reply.as_ref().map(drop).map_err(String::clone);
+    let decode_result = reply.as_ref().map(drop).map_err(String::clone);
     // The caller may have stopped waiting.
     let _ = waiting.send(reply.map_err(|error| Error::bad_answer(header.store_host, error)));
-    read
+    decode_result
 }

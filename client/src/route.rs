@@ -8,7 +8,7 @@ use minimq_protocol::perm;
 
 use crate::random;
 
-/// Limit of the queues of a broker in a route. Protects the memory from a wrong answer.
+/// Maximum number of queues of one broker in a route, so that a bad answer cannot exhaust memory.
 const MAX_QUEUES: i32 = 65_536;
 
 /// The route of a topic.
@@ -29,7 +29,7 @@ impl Route {
             .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
         data.broker_datas
             .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
-        let writable = writable(topic, &data);
+        let writable = writable_queues(topic, &data);
         let mut readable = Vec::new();
         for queues in &data.queue_datas {
             if perm::is_readable(queues.perm) {
@@ -92,10 +92,10 @@ impl Route {
     /// broker.
     pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
         let mut data = self.data.clone();
-        for one in &mut data.queue_datas {
-            let count = one.read_queue_nums.min(queues);
-            one.read_queue_nums = count;
-            one.write_queue_nums = count;
+        for queue_data in &mut data.queue_datas {
+            let count = queue_data.read_queue_nums.min(queues);
+            queue_data.read_queue_nums = count;
+            queue_data.write_queue_nums = count;
         }
         Self::new(topic, data)
     }
@@ -109,7 +109,8 @@ pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// The address with this id. If that slave no longer exists, the next id, and otherwise any address.
+/// The address of the broker with this id, and whether it is a slave. Falls back to the next id for a missing slave,
+/// and then to any address.
 pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<(&str, bool)> {
     let found = addrs
         .get_key_value(&id)
@@ -124,7 +125,7 @@ pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<
     found.map(|(id, addr)| (addr.as_str(), *id != 0))
 }
 
-fn writable(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
+fn writable_queues(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
     let mut queues = Vec::new();
     if let Some(order) = data
         .order_topic_conf
@@ -133,12 +134,17 @@ fn writable(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
     {
         return ordered_queues(topic, order);
     }
-    for one in &data.queue_datas {
+    for queue_data in &data.queue_datas {
         let has_master = data.broker_datas.iter().any(|broker| {
-            broker.broker_name == one.broker_name && broker.broker_addrs.contains_key(&0)
+            broker.broker_name == queue_data.broker_name && broker.broker_addrs.contains_key(&0)
         });
-        if perm::is_writable(one.perm) && has_master {
-            push_queues(&mut queues, topic, &one.broker_name, one.write_queue_nums);
+        if perm::is_writable(queue_data.perm) && has_master {
+            push_queues(
+                &mut queues,
+                topic,
+                &queue_data.broker_name,
+                queue_data.write_queue_nums,
+            );
         }
     }
     queues

@@ -1,4 +1,4 @@
-//! [`RouteTable`]: the routes of all topics in use.
+//! [`RouteTable`]: the client's cache of topic routes, and of the broker addresses in them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,16 +18,16 @@ const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// All routes in use.
 #[derive(Debug, Default)]
 pub(crate) struct RouteTable {
-    pub(crate) topics: DashMap<Arc<str>, Known>,
+    pub(crate) topics: DashMap<Arc<str>, CachedRoute>,
     /// Locked while a topic's route is fetched. Other tasks that need the route wait and use the result, which may be
     /// that no name server answered.
-    pub(crate) fetching: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
-    /// By topic, if no name server answered its last fetch.
-    pub(crate) unanswered: DashMap<Arc<str>, FailedFetch>,
+    pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
+    /// By topic: the last fetch, if no name server answered it.
+    pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
     /// By topic: the brokers whose masters its route has lost, and when.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
-    doubted: DashMap<Arc<str>, Option<Instant>>,
+    last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
     /// The addresses of all brokers in the routes, by name and id.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
     /// The number of route changes. Results that depend on routes are valid until it changes.
@@ -36,11 +36,12 @@ pub(crate) struct RouteTable {
 
 /// The last fetched route of a topic.
 #[derive(Debug, Clone)]
-pub(crate) struct Known {
+pub(crate) struct CachedRoute {
     pub(crate) route: Arc<Route>,
-    /// Whether it was made from the template topic, because the brokers have not created the topic yet.
+    /// Whether the route was derived from the template for automatically created topics, because the topic does not
+    /// exist yet.
     pub(crate) provisional: bool,
-    pub(crate) fetched: Instant,
+    pub(crate) fetched_at: Instant,
 }
 
 /// A fetch of a route that no name server answered.
@@ -72,11 +73,11 @@ impl RouteTable {
 
     pub(crate) fn forget(&self, topic: &str) {
         self.topics.remove(topic);
-        self.fetching.remove(topic);
-        self.unanswered.remove(topic);
+        self.fetch_locks.remove(topic);
+        self.failed_fetches.remove(topic);
         self.lost.remove(topic);
-        self.doubted.remove(topic);
-        self.collect_brokers();
+        self.last_error_refresh.remove(topic);
+        self.rebuild_broker_table();
         self.changes.fetch_add(1, Ordering::Release);
     }
 
@@ -87,39 +88,39 @@ impl RouteTable {
 
     /// Stores a route. Returns whether it differs from the old one.
     pub(crate) fn put(&self, topic: &str, route: Arc<Route>, provisional: bool) -> bool {
-        let known = Known {
+        let cached = CachedRoute {
             route: route.clone(),
             provisional,
-            fetched: Instant::now(),
+            fetched_at: Instant::now(),
         };
-        let before = self.topics.insert(topic.into(), known);
+        let before = self.topics.insert(topic.into(), cached);
         let changed = before.as_ref().is_none_or(|before| before.route != route);
         if changed {
-            // The template's brokers need not get the topic.
+            // A broker of a provisional route may never get the topic, so its absence is not a loss.
             if let Some(before) = before.filter(|before| !before.provisional) {
-                self.note_lost(topic, &before.route, &route);
+                self.record_lost_masters(topic, &before.route, &route);
             }
-            self.collect_brokers();
+            self.rebuild_broker_table();
             self.changes.fetch_add(1, Ordering::Release);
         }
         changed
     }
 
-    fn note_lost(&self, topic: &str, before: &Route, now: &Route) {
+    fn record_lost_masters(&self, topic: &str, before: &Route, current: &Route) {
         let mut lost = self.lost.entry(topic.into()).or_default();
         let brokers = before.data.broker_datas.iter();
         let masters = brokers.filter(|broker| broker.broker_addrs.contains_key(&0));
         lost.extend(masters.map(|broker| (broker.broker_name.clone(), Instant::now())));
-        lost.retain(|broker, since| !now.has_master(broker) && since.elapsed() < RETIRED_AFTER);
+        lost.retain(|broker, since| !current.has_master(broker) && since.elapsed() < RETIRED_AFTER);
     }
 
     /// The brokers whose masters were in the topic's route, and are expected back.
     pub(crate) fn lost_masters(&self, topic: &str) -> Vec<String> {
-        self.missed_masters(topic, RETIRED_AFTER)
+        self.masters_lost_within(topic, RETIRED_AFTER)
     }
 
     /// The brokers whose masters have left the topic's route `within` this time.
-    pub(crate) fn missed_masters(&self, topic: &str, within: Duration) -> Vec<String> {
+    pub(crate) fn masters_lost_within(&self, topic: &str, within: Duration) -> Vec<String> {
         let Some(lost) = self.lost.get(topic) else {
             return Vec::new();
         };
@@ -127,27 +128,27 @@ impl RouteTable {
         expected.map(|(broker, _)| broker.clone()).collect()
     }
 
-    /// Returns true at most once in `gap` for a topic.
-    pub(crate) fn doubt(&self, topic: &str, gap: Duration) -> bool {
-        let mut last = self.doubted.entry(topic.into()).or_default();
-        let due = last.is_none_or(|last| last.elapsed() >= gap);
+    /// Rate-limits the refreshes caused by errors: returns true at most once in `interval` for a topic.
+    pub(crate) fn allow_error_refresh(&self, topic: &str, interval: Duration) -> bool {
+        let mut last = self.last_error_refresh.entry(topic.into()).or_default();
+        let due = last.is_none_or(|last| last.elapsed() >= interval);
         if due {
             *last = Some(Instant::now());
         }
         due
     }
 
-    fn collect_brokers(&self) {
+    fn rebuild_broker_table(&self) {
         // Locked before the routes are read. Otherwise an older table could replace a newer one.
         let mut table = self.brokers.write();
         let mut brokers: HashMap<String, BTreeMap<i64, String>> = HashMap::new();
         let mut newest: HashMap<String, Instant> = HashMap::new();
-        for known in &self.topics {
-            for broker in &known.route.data.broker_datas {
+        for cached in &self.topics {
+            for broker in &cached.route.data.broker_datas {
                 // If several routes contain the broker, the one that was fetched last has its present addresses.
                 let seen = newest.get(&broker.broker_name);
-                if seen.is_none_or(|seen| *seen < known.fetched) {
-                    newest.insert(broker.broker_name.clone(), known.fetched);
+                if seen.is_none_or(|seen| *seen < cached.fetched_at) {
+                    newest.insert(broker.broker_name.clone(), cached.fetched_at);
                     brokers.insert(broker.broker_name.clone(), broker.broker_addrs.clone());
                 }
             }

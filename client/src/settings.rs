@@ -17,9 +17,12 @@ pub(crate) struct Settings {
     pub(crate) request_timeout: Duration,
     pub(crate) route_refresh: Duration,
     pub(crate) heartbeat: Duration,
+    /// The URL that returns the list of name servers. It is polled every `endpoint_period`.
     pub(crate) endpoint: Option<String>,
     pub(crate) endpoint_period: Duration,
+    /// The folder for the offset files of broadcast consumers.
     pub(crate) offset_dir: PathBuf,
+    /// Maximum size in bytes of a body after decompression.
     pub(crate) max_plain_body: usize,
     pub(crate) features: Features,
 }
@@ -44,7 +47,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Adds the client's namespace to a name.
-    pub(crate) fn wrap(&self, name: &str) -> String {
+    pub(crate) fn add_namespace(&self, name: &str) -> String {
         name::with_namespace(name, &self.namespace).into_owned()
     }
 

@@ -1,4 +1,5 @@
-//! [`Shutdown`]: begun by the first caller, awaited by all.
+//! [`Shutdown`]: coordinates concurrent calls to shut down a client or producer. The first caller starts the work, and
+//! all callers wait for its end.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,22 +7,22 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 #[derive(Default)]
 pub(crate) struct Shutdown {
-    has_begun: AtomicBool,
+    has_started: AtomicBool,
     ended: CancellationToken,
 }
 
 impl Shutdown {
-    /// Only the first caller gets a guard, for the task that does the work. The shutdown ends when it is dropped.
+    /// Starts the shutdown. Only the first caller gets a guard, which it must drop when the work is done.
     pub(crate) fn begin(&self) -> Option<DropGuard> {
-        let is_first = !self.has_begun.swap(true, Ordering::AcqRel);
+        let is_first = !self.has_started.swap(true, Ordering::AcqRel);
         is_first.then(|| self.ended.clone().drop_guard())
     }
 
-    pub(crate) fn has_begun(&self) -> bool {
-        self.has_begun.load(Ordering::Acquire)
+    pub(crate) fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Acquire)
     }
 
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn wait_until_ended(&self) {
         self.ended.cancelled().await;
     }
 }

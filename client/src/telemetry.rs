@@ -24,15 +24,20 @@ pub struct TraceContext;
 impl SendHook for TraceContext {
     fn properties(&self, _message: &Message) -> Vec<(String, String)> {
         let context = Span::current().context();
-        let own = context.span().span_context().clone();
+        let span_context = context.span().span_context().clone();
         let parent = format!(
             "00-{}-{}-{:02x}",
-            own.trace_id(),
-            own.span_id(),
-            own.trace_flags().to_u8()
+            span_context.trace_id(),
+            span_context.span_id(),
+            span_context.trace_flags().to_u8()
         );
-        let properties = [(PARENT, parent), (STATE, own.trace_state().header())].into_iter();
-        let properties = properties.filter(|(_, value)| own.is_valid() && !value.is_empty());
+        let properties = [
+            (PARENT, parent),
+            (STATE, span_context.trace_state().header()),
+        ]
+        .into_iter();
+        let properties =
+            properties.filter(|(_, value)| span_context.is_valid() && !value.is_empty());
         properties
             .map(|(name, value)| (name.to_owned(), value))
             .collect()
@@ -42,7 +47,7 @@ impl SendHook for TraceContext {
 impl ConsumeHook for TraceContext {
     fn span(&self, consuming: &Consuming<'_>) -> Option<Span> {
         let span = match consuming.deliveries {
-            [one] => span_of(one),
+            [message] => span_of(message),
             all => {
                 let span = new_span(all.first()?, all);
                 span.record("messaging.batch.message_count", all.len() as i64);
@@ -78,7 +83,7 @@ pub fn span_of(message: &Delivery) -> Span {
     span
 }
 
-/// The names are those of OpenTelemetry's conventions for messaging.
+/// Creates a `process` span whose fields follow OpenTelemetry's conventions for messaging.
 fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
     // A batch of retries may have several topics.
     let topic =
@@ -116,7 +121,7 @@ fn context_of(message: &Delivery) -> Option<SpanContext> {
     )
 }
 
-/// `None` if the text is wrong: the handler then begins a new trace.
+/// Parses `traceparent` and `tracestate`. `None` if `traceparent` is malformed; the handler then begins a new trace.
 fn parse(parent: &str, state: &str) -> Option<SpanContext> {
     let mut parts = parent.trim().split('-');
     let mut hex = |len| {

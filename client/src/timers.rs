@@ -1,4 +1,5 @@
-//! Timed messages: whether a broker has timers, and the recall. A broker without them would deliver such a message at once.
+//! Support for timed messages, which are scheduled for later delivery: recalling (cancelling) them, and checking that a
+//! broker supports timers. A broker without timers would deliver such a message at once.
 
 use std::time::Duration;
 
@@ -9,21 +10,21 @@ use minimq_protocol::timer::{NoHandle, RecallHandle};
 use tokio::time::Instant;
 
 use crate::core::{Core, header_of};
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 use crate::producer::is_master_change;
 
-/// Before a recall is tried again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Pause before a recall is retried.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A time as a property has it. It is rounded up, so that no message is early.
+/// Formats a duration as milliseconds for a message property. Rounds up, so that no message is delivered early.
 pub(crate) fn ms_text(time: Duration) -> String {
     time.as_nanos().div_ceil(1_000_000).to_string()
 }
 
 impl Core {
-    /// Refuses a timed message unless the broker says that it has timers. The answer holds for one connection, because another
-    /// broker may take the address.
+    /// Fails unless the broker's configuration enables timers. A positive result is cached only for the current
+    /// connection, because another broker may take over the address.
     pub(crate) async fn check_timers(&self, addr: &str, topic: &str) -> Result<()> {
         let connection = || {
             self.remoting
@@ -31,7 +32,7 @@ impl Core {
                 .map(|connection| connection.id())
         };
         if self
-            .with_timers
+            .timer_support
             .get(addr)
             .is_some_and(|known| Some(*known) == connection())
         {
@@ -54,12 +55,13 @@ impl Core {
             });
         }
         if let Some(connection) = connection() {
-            self.with_timers.insert(addr.to_owned(), connection);
+            self.timer_support.insert(addr.to_owned(), connection);
         }
         Ok(())
     }
 
-    /// Returns the id of the message. A recall may be repeated, so this follows a change of master until the time is over.
+    /// Recalls a timed message, and returns its id. Recalls are idempotent, so this retries across a change of master
+    /// until the timeout.
     pub(crate) async fn recall(
         &self,
         group: Option<&str>,
@@ -73,12 +75,12 @@ impl Core {
             },
         ) = recall_request(group, handle)?;
         let deadline = Instant::now() + timeout;
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         loop {
             let attempt = async {
                 let addr = self.master(&topic, &broker_name).await?;
-                let left = deadline.saturating_duration_since(Instant::now());
-                let answer = self.call(&addr, request.clone(), left).await?;
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let answer = self.call(&addr, request.clone(), remaining).await?;
                 let header: RecallMessageResponse<'_> = header_of(&addr, &answer)?;
                 Ok(header.msg_id.to_owned())
             };
@@ -86,20 +88,20 @@ impl Core {
             effects.record(&result);
             match result {
                 Err(error)
-                    if Instant::now() + PAUSE < deadline
+                    if Instant::now() + RETRY_BACKOFF < deadline
                         && (is_master_change(&error)
                             || matches!(error, Error::Call(_) | Error::BrokerNotFound { .. })) =>
                 {
-                    tokio::time::sleep(PAUSE).await;
-                    let _ = self.refresh_route(&topic, PAUSE * 5).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                    let _ = self.refresh_route(&topic, RETRY_BACKOFF * 5).await;
                 }
-                result => return result.map_err(|error| effects.error(error)),
+                result => return result.map_err(|error| effects.wrap_error(error)),
             }
         }
     }
 }
 
-/// Request 370, and what its handle says.
+/// Builds a `RECALL_MESSAGE` request. Also returns the parsed handle.
 pub(crate) fn recall_request(
     producer_group: Option<&str>,
     recall_handle: &str,

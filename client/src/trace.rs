@@ -23,22 +23,22 @@ use crate::message::Message;
 use crate::producer::{Producer, ProducerBuilder, TransactionState};
 
 /// Limit of the records that wait to be sent.
-const QUEUE: usize = 1024;
-/// Records are sent when their message has this length, or when the first record has this age.
-const LENGTH: usize = 118_000;
+const QUEUE_CAPACITY: usize = 1024;
+/// Records are sent when their text reaches this size, or when the first has waited for `LINGER`.
+const FLUSH_BYTES: usize = 118_000;
 /// Limit of the message's keys, which must fit into its properties.
-const KEYS_LENGTH: usize = 24_000;
-const AGE: Duration = Duration::from_millis(500);
-const MAX_MESSAGE: usize = 128_000;
+const MAX_KEYS_BYTES: usize = 24_000;
+const LINGER: Duration = Duration::from_millis(500);
+const MAX_MESSAGE_BYTES: usize = 128_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a shutdown waits until the last records are sent.
-const LAST: Duration = Duration::from_millis(500);
-pub(crate) const FIELD: char = '\u{1}';
-pub(crate) const RECORD: char = '\u{2}';
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const FIELD_SEPARATOR: char = '\u{1}';
+pub(crate) const RECORD_SEPARATOR: char = '\u{2}';
 
 /// What is traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum TraceKind {
     Produce,
     Consume,
 }
@@ -63,7 +63,7 @@ impl Tracer {
     pub(crate) fn start(
         core: &Arc<Core>,
         group: &str,
-        kind: Kind,
+        kind: TraceKind,
         topic: &str,
     ) -> Result<Arc<Self>> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -72,11 +72,11 @@ impl Tracer {
         } else {
             topic.to_owned()
         };
-        name::check_topic(&core.wrap(&topic))?;
+        name::check_topic(&core.add_namespace(&topic))?;
         let (kind, count) = (
             match kind {
-                Kind::Produce => "PRODUCE",
-                Kind::Consume => "CONSUME",
+                TraceKind::Produce => "PRODUCE",
+                TraceKind::Consume => "CONSUME",
             },
             COUNT.fetch_add(1, Ordering::Relaxed),
         );
@@ -86,10 +86,10 @@ impl Tracer {
             format!("{TRACE_GROUP_PREFIX}{plain}-{kind}-{count}"),
         )
         .timeout(TIMEOUT)
-        .max_message_size(MAX_MESSAGE)
+        .max_message_size(MAX_MESSAGE_BYTES)
         .build_with_tracer(None)?;
-        let (items, waiting) = mpsc::channel(QUEUE);
-        tokio::spawn(send(producer, topic.clone(), waiting));
+        let (items, waiting) = mpsc::channel(QUEUE_CAPACITY);
+        tokio::spawn(send_records(producer, topic.clone(), waiting));
         Ok(Arc::new(Self {
             topic,
             namespace: core.settings.namespace.clone(),
@@ -106,34 +106,34 @@ impl Tracer {
                 let _ = sent.await;
             }
         };
-        let _ = tokio::time::timeout(LAST, flushed).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, flushed).await;
         let dropped = self.dropped.load(Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(dropped, "traces were dropped: too many at a time");
         }
     }
 
-    fn plain<'a>(&self, name: &'a str) -> std::borrow::Cow<'a, str> {
+    fn strip_namespace<'a>(&self, name: &'a str) -> std::borrow::Cow<'a, str> {
         name::without_namespace(name, &self.namespace)
     }
 
-    fn put(&self, text: String, keys: Vec<String>) {
+    fn enqueue(&self, text: String, keys: Vec<String>) {
         if self.items.try_send(Item::Records { text, keys }).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-/// Writes a record: joined fields, with `null` for missing ones.
-pub(crate) fn record(text: &mut String, fields: &[&dyn std::fmt::Display]) {
-    for (at, field) in fields.iter().enumerate() {
-        if at > 0 {
-            text.push(FIELD);
+/// Appends a record to `text`: the fields with separators between them, and a record separator.
+pub(crate) fn write_record(text: &mut String, fields: &[&dyn std::fmt::Display]) {
+    for (index, field) in fields.iter().enumerate() {
+        if index > 0 {
+            text.push(FIELD_SEPARATOR);
         }
         // Writing to a string does not fail.
         let _ = write!(text, "{field}");
     }
-    text.push(RECORD);
+    text.push(RECORD_SEPARATOR);
 }
 
 fn or_null(text: Option<&str>) -> &str {
@@ -158,22 +158,22 @@ fn kind_number(kind: MessageKind) -> u8 {
 
 impl SendHook for Tracer {
     fn after(&self, sending: &Sending<'_>, sent: &Sent<'_>) {
-        let topic = self.plain(&sending.queue.topic);
-        // As in stock clients, failed sends are not traced.
+        let topic = self.strip_namespace(&sending.queue.topic);
+        // As in RocketMQ's clients, failed sends are not traced.
         let Ok(receipt) = sent.result else { return };
         if !sent.traced || topic == self.topic {
             return;
         }
         let cost = sent.elapsed.as_millis();
-        let begun = now_ms() - i64::try_from(cost).unwrap_or(0);
+        let started_ms = now_ms() - i64::try_from(cost).unwrap_or(0);
         let mut text = String::new();
-        record(
+        write_record(
             &mut text,
             &[
                 &"Pub",
-                &begun,
+                &started_ms,
                 &sent.region,
-                &self.plain(sending.group),
+                &self.strip_namespace(sending.group),
                 &topic,
                 &sending.id,
                 &or_null(sending.properties.get(property::TAGS)),
@@ -186,7 +186,7 @@ impl SendHook for Tracer {
                 &true,
             ],
         );
-        self.put(text, keys_of(sending.id, sending.properties));
+        self.enqueue(text, keys_of(sending.id, sending.properties));
     }
 
     fn transaction_ended(&self, end: &TransactionEnd<'_>) {
@@ -197,14 +197,14 @@ impl SendHook for Tracer {
         };
         let region = end.properties.get(property::MSG_REGION);
         let mut text = String::new();
-        record(
+        write_record(
             &mut text,
             &[
                 &"EndTransaction",
                 &now_ms(),
                 &region.unwrap_or("DefaultRegion"),
-                &self.plain(end.group),
-                &self.plain(end.topic),
+                &self.strip_namespace(end.group),
+                &self.strip_namespace(end.topic),
                 &end.id,
                 &or_null(end.properties.get(property::TAGS)),
                 &or_null(end.properties.get(property::KEYS)),
@@ -215,13 +215,13 @@ impl SendHook for Tracer {
                 &end.checked,
             ],
         );
-        self.put(text, keys_of(end.id, end.properties));
+        self.enqueue(text, keys_of(end.id, end.properties));
     }
 }
 
 impl Tracer {
     /// Creates a record for each message that may be traced.
-    fn each(
+    fn trace_each(
         &self,
         consuming: &Consuming<'_>,
         mut write: impl FnMut(&mut String, &crate::Delivery, &str, &str),
@@ -234,23 +234,23 @@ impl Tracer {
                 continue;
             }
             let id = delivery.id();
-            let own = or_null(delivery.property(property::KEYS));
-            write(&mut text, delivery, &id, own);
+            let message_keys = or_null(delivery.property(property::KEYS));
+            write(&mut text, delivery, &id, message_keys);
             keys.extend(keys_of(&id, delivery.properties()));
         }
         if !text.is_empty() {
-            self.put(text, keys);
+            self.enqueue(text, keys);
         }
     }
 }
 
 impl ConsumeHook for Tracer {
     fn before(&self, consuming: &Consuming<'_>) {
-        let (now, group) = (now_ms(), self.plain(consuming.group));
-        self.each(consuming, |text, delivery, id, keys| {
+        let (now, group) = (now_ms(), self.strip_namespace(consuming.group));
+        self.trace_each(consuming, |text, delivery, id, keys| {
             let region = or_null(delivery.property(property::MSG_REGION));
             let retries = delivery.attempts();
-            record(
+            write_record(
                 text,
                 &[
                     &"SubBefore",
@@ -267,7 +267,7 @@ impl ConsumeHook for Tracer {
     }
 
     fn after(&self, consuming: &Consuming<'_>, end: HandlerEnd, elapsed: Duration) {
-        let (now, group) = (now_ms(), self.plain(consuming.group));
+        let (now, group) = (now_ms(), self.strip_namespace(consuming.group));
         let count = u128::try_from(consuming.deliveries.len()).unwrap_or(1);
         let cost = elapsed.as_millis() / count.max(1);
         let (success, kind) = match end {
@@ -276,8 +276,8 @@ impl ConsumeHook for Tracer {
             HandlerEnd::Panicked => (false, 2),
             HandlerEnd::Failed => (false, 4),
         };
-        self.each(consuming, |text, _, id, keys| {
-            record(
+        self.trace_each(consuming, |text, _, id, keys| {
+            write_record(
                 text,
                 &[
                     &"SubAfter",
@@ -296,11 +296,11 @@ impl ConsumeHook for Tracer {
 }
 
 /// Collects records and sends them, until all tracers are dropped.
-async fn send(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
+async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
     while let Some(first) = items.recv().await {
         let (mut text, mut keys, mut flushed) = (String::new(), BTreeSet::new(), None);
         let mut keys_length = 0;
-        let end = Instant::now() + AGE;
+        let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
         while let Some(item) = next {
             match item {
@@ -317,10 +317,10 @@ async fn send(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>
                     break;
                 }
             }
-            if text.len() >= LENGTH || keys_length >= KEYS_LENGTH {
+            if text.len() >= FLUSH_BYTES || keys_length >= MAX_KEYS_BYTES {
                 break;
             }
-            next = tokio::time::timeout_at(end, items.recv())
+            next = tokio::time::timeout_at(deadline, items.recv())
                 .await
                 .ok()
                 .flatten();
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn records_are_fields_joined_by_byte_one_and_ended_by_byte_two() {
         let mut text = String::new();
-        record(&mut text, &[&"Pub", &7, &or_null(None), &true]);
+        write_record(&mut text, &[&"Pub", &7, &or_null(None), &true]);
         assert_eq!(text, "Pub\u{1}7\u{1}null\u{1}true\u{2}");
     }
 

@@ -1,4 +1,5 @@
-//! Uploads the WASM filters of consumers to filter servers.
+//! Uploads consumers' WebAssembly filters to the filter servers, which run them beside the brokers. The uploads are
+//! repeated with each heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,8 +9,8 @@ use minimq_protocol::code::response;
 
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::fan_out::{self, Pending, accepted};
-use crate::filter::Upload;
+use crate::fan_out::{self, PendingRequest, check_accepted};
+use crate::filter::FilterUpload;
 
 /// Time limit of an upload, during which the server compiles the filter.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ impl Core {
     /// Uploads the filter to every filter server of the topic, and waits as [`fan_out::wait`] does. Failures are logged,
     /// and the next heartbeat tries again. Returns an error if all filter servers of a broker refuse the filter, because
     /// then no message of that broker could be pulled.
-    pub(crate) async fn upload_to_all(&self, upload: &Upload) -> Result<()> {
+    pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());
         };
@@ -32,7 +33,14 @@ impl Core {
                 .or_insert_with(|| self.start_upload(upload, addr));
         }
         fan_out::wait(requests.values().cloned().collect(), UPLOAD_TIMEOUT).await;
-        let refusal = |addr| requests.get(addr)?.peek()?.clone().err().filter(is_final);
+        let refusal = |addr| {
+            requests
+                .get(addr)?
+                .peek()?
+                .clone()
+                .err()
+                .filter(is_permanent_refusal)
+        };
         let refusal = table
             .values()
             .filter(|servers| servers.iter().all(|addr| refusal(addr).is_some()))
@@ -41,14 +49,15 @@ impl Core {
     }
 
     /// Uploads the filter to one filter server.
-    pub(crate) async fn upload_to(&self, upload: &Upload, addr: &str) -> Result<()> {
+    pub(crate) async fn upload_to(&self, upload: &FilterUpload, addr: &str) -> Result<()> {
         self.call(addr, upload.request(), UPLOAD_TIMEOUT)
             .await
             .map(drop)
     }
 
-    /// Gives each filter server the filters that the consumers have when its turn comes.
-    pub(crate) fn start_uploads(&self) -> Vec<Pending> {
+    /// Starts to upload all current filters to each filter server. The filters are read only after that server's
+    /// previous upload has ended.
+    pub(crate) fn start_uploads(&self) -> Vec<PendingRequest> {
         self.uploads.forget_idle_servers();
         let filters = self.filters_in_use();
         let servers: BTreeSet<_> = filters
@@ -65,7 +74,7 @@ impl Core {
         servers.iter().map(start).collect()
     }
 
-    fn start_uploads_to(&self, addr: &str) -> Vec<Pending> {
+    fn start_uploads_to(&self, addr: &str) -> Vec<PendingRequest> {
         self.filters_in_use()
             .iter()
             .filter(|upload| self.servers_for(upload).contains(addr))
@@ -73,25 +82,25 @@ impl Core {
             .collect()
     }
 
-    fn start_upload(&self, upload: &Upload, addr: &str) -> Pending {
+    fn start_upload(&self, upload: &FilterUpload, addr: &str) -> PendingRequest {
         let (remoting, addr, request) = (self.remoting.clone(), addr.to_owned(), upload.request());
         let (topic, filter) = (upload.topic.clone(), upload.name.clone());
         fan_out::spawn(self, async move {
             let answer = remoting.call(&addr, request, UPLOAD_TIMEOUT).await;
-            accepted(&addr, answer).inspect_err(|error| {
+            check_accepted(&addr, answer).inspect_err(|error| {
                 tracing::warn!(%addr, topic, filter, %error, "the filter upload failed");
             })
         })
     }
 
-    fn filters_in_use(&self) -> Vec<Upload> {
+    fn filters_in_use(&self) -> Vec<FilterUpload> {
         self.consumers
             .iter()
             .flat_map(|consumer| consumer.uploads())
             .collect()
     }
 
-    fn servers_for(&self, upload: &Upload) -> BTreeSet<String> {
+    fn servers_for(&self, upload: &FilterUpload) -> BTreeSet<String> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return BTreeSet::new();
         };
@@ -102,7 +111,7 @@ impl Core {
 
 /// Whether a filter server refuses the filter itself, or the account. Returns false if the server is busy, cannot be
 /// reached, or is still compiling.
-fn is_final(error: &Error) -> bool {
+fn is_permanent_refusal(error: &Error) -> bool {
     error.is_access_failure()
         || matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
 }

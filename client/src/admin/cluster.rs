@@ -17,7 +17,7 @@ use minimq_protocol::internal::gateway::GATEWAY_FIELD;
 use super::Admin;
 use crate::core::{body_of, header_of};
 use crate::error::Result;
-use crate::name_servers::as_lookup;
+use crate::name_servers::with_lookup_fields;
 
 impl Admin {
     /// Clusters and brokers (106).
@@ -38,7 +38,7 @@ impl Admin {
 
     /// The clusters and brokers that one name server knows.
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
-        let request = as_lookup(Command::request(request::GET_BROKER_CLUSTER_INFO));
+        let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record(&answer);

@@ -16,7 +16,7 @@ use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use tokio::time::Instant;
 
 use super::Admin;
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// How long a change waits for filter servers that say that they are compiling.
@@ -107,7 +107,7 @@ impl ClusterFilters {
 
     /// Combines the per-broker outcomes of a change. Fails if no broker has applied it.
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
-        let effects = Effects::of(&outcomes);
+        let effects = SideEffects::of(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
             match outcome {
@@ -116,7 +116,7 @@ impl ClusterFilters {
             }
         }
         if done.is_empty() && !missed.is_empty() {
-            return Err(effects.error(missed.remove(0).1));
+            return Err(effects.wrap_error(missed.remove(0).1));
         }
         missed.extend_from_slice(&self.missed);
         Ok(FilterChange {
@@ -383,10 +383,10 @@ impl Admin {
         for broker in &all.brokers {
             let requests = requests(broker);
             changes.push(async {
-                let mut effects = Effects::None;
+                let mut effects = SideEffects::None;
                 for request in requests {
                     let change = until_compiled(|| self.call_long(&broker.addr, request.clone()));
-                    effects.check(change.await)?;
+                    effects.track(change.await)?;
                 }
                 Ok(())
             });

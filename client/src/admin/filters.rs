@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::Admin;
 use crate::error::{Error, Result};
-use crate::filter::Upload;
+use crate::filter::FilterUpload;
 
 impl Admin {
     /// Filter servers of all brokers, by the broker's address. They are listed in the routes of topics, so this reads
@@ -61,7 +61,7 @@ impl Admin {
                 broker_addr: brokers.collect::<Vec<_>>().join(", "),
             });
         }
-        let upload = Upload {
+        let upload = FilterUpload {
             group: group.to_owned(),
             topic: topic.to_owned(),
             name: class_name.to_owned(),

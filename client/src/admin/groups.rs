@@ -10,7 +10,7 @@ use minimq_protocol::header::DeleteSubscriptionGroupRequest;
 use minimq_protocol::name;
 
 use super::{Admin, unsupported_setting};
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::Result;
 
 impl Admin {
@@ -44,7 +44,7 @@ impl Admin {
             _ => return Ok(()),
         };
         let stored = self.full_group(addr, &group.group_name).await;
-        match stored.map_err(|error| Effects::Possible.error(error))? {
+        match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
             Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
             _ => Err(unsupported_setting(addr, setting)),
         }
@@ -75,9 +75,9 @@ impl Admin {
         group: &SubscriptionGroupConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
-            effects.check(self.create_group(&addr, group).await)?;
+            effects.track(self.create_group(&addr, group).await)?;
             done.push(addr);
         }
         Ok(done)

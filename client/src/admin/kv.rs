@@ -12,7 +12,7 @@ use minimq_protocol::header::{
 };
 
 use super::Admin;
-use crate::core::{header_of, unless_refused};
+use crate::core::{header_of, none_if_refused};
 use crate::error::Result;
 
 /// Namespace of order configurations.
@@ -37,7 +37,7 @@ impl Admin {
             &GetKVConfigRequest { namespace, key },
         );
         let answer = self.call_name_server(request).await;
-        let Some((addr, answer)) = unless_refused(response::QUERY_NOT_FOUND, answer)? else {
+        let Some((addr, answer)) = none_if_refused(response::QUERY_NOT_FOUND, answer)? else {
             return Ok(None);
         };
         let found: GetKVConfigResponse = header_of(&addr, &answer)?;
@@ -62,7 +62,7 @@ impl Admin {
         let found = self
             .fetch_from_name_server(request, KvTable::from_json)
             .await;
-        let found = unless_refused(response::QUERY_NOT_FOUND, found)?;
+        let found = none_if_refused(response::QUERY_NOT_FOUND, found)?;
         Ok(found.map(|found| found.table).unwrap_or_default())
     }
 

@@ -283,7 +283,7 @@ impl Admin {
             let request = Command::request_with(request::PULL_MESSAGE, &request_header);
             let answer = self.core.remoting.call(&addr, request, timeout).await;
             if answer.is_err() {
-                self.core.doubt_route(&queue.topic).await;
+                self.core.refresh_route_after_error(&queue.topic).await;
             }
             let answer = answer?;
             // Repeat a pull that a quota has throttled: its empty answer would make the caller conclude that there are

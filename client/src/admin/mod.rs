@@ -51,8 +51,8 @@ pub use messages::{Expression, MessageLookup, PullRequest, PullStatus, PulledMes
 pub use offsets::QueueReset;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
-use crate::core::{Core, ReadBody, body_of, succeeded};
-use crate::effects::Effects;
+use crate::core::{Core, ReadBody, body_of, expect_success};
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 use crate::route::Route;
 use crate::time_limits::FOREVER;
@@ -93,7 +93,7 @@ impl Admin {
     #[doc(hidden)]
     pub fn masters_without_slave(&self) -> Vec<String> {
         self.core
-            .without_slave
+            .masters_without_slave
             .iter()
             .map(|entry| entry.key().clone())
             .collect()
@@ -169,7 +169,7 @@ impl Admin {
         let (addr, answer) = name_servers
             .call(remoting, &request, self.lookup_timeout)
             .await?;
-        Ok((addr.to_string(), succeeded(&addr, answer)?))
+        Ok((addr.to_string(), expect_success(&addr, answer)?))
     }
 
     /// Sends a request to one of the name servers and parses the body of the answer.
@@ -182,7 +182,7 @@ impl Admin {
     async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for addr in self.name_servers() {
             let answer = self.call(&addr, request.clone()).await;
             effects.record(&answer);
@@ -201,7 +201,7 @@ impl Admin {
                 }
             }
         }
-        result.map_err(|error| effects.error(error))
+        result.map_err(|error| effects.wrap_error(error))
     }
 
     /// The present route of a topic, from a name server.

@@ -12,8 +12,8 @@ use minimq_protocol::{Command, name};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, masters};
-use crate::core::unless_refused;
-use crate::effects::Effects;
+use crate::core::none_if_refused;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// The same default as in `mqadmin topic create`.
@@ -48,16 +48,16 @@ impl Admin {
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if catalogs.is_empty() {
-            let mut effects = Effects::None;
+            let mut effects = SideEffects::None;
             for (_, addr) in &masters {
-                effects.check(self.create_topic(addr, &config).await)?;
+                effects.track(self.create_topic(addr, &config).await)?;
             }
             masters.len()
         } else {
             self.create_in_catalog(&masters, &config).await?
         };
         let routed = self.wait_for_route(topic, expected_sets.max(1)).await;
-        routed.map_err(|error| Effects::Possible.error(error))
+        routed.map_err(|error| SideEffects::Possible.wrap_error(error))
     }
 
     /// Asks the masters whether the topic exists, because a name server that has just started may not know it yet.
@@ -101,7 +101,7 @@ impl Admin {
     }
 
     async fn count_sets_in_route(&self, topic: &str) -> Result<usize> {
-        let route = unless_refused(response::TOPIC_NOT_EXIST, self.topic_route(topic).await)?;
+        let route = none_if_refused(response::TOPIC_NOT_EXIST, self.topic_route(topic).await)?;
         Ok(route.map_or(0, |route| route.each_broker().count()))
     }
 

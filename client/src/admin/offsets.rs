@@ -16,9 +16,9 @@ use minimq_protocol::{Command, Language};
 
 use super::Admin;
 use crate::core::{body_of, header_of};
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::Result;
-use crate::queue_offsets::{Source, store_offset};
+use crate::queue_offsets::{OffsetSource, commit_offset_request};
 
 /// The new offset of a queue, for a group without connected members.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,18 +38,28 @@ pub struct QueueReset {
 impl Admin {
     /// The offset after the last message of a queue (30).
     pub async fn max_offset(&self, queue: &MessageQueue) -> Result<i64> {
-        self.core.max_offset(Source::Any, queue, self.timeout).await
+        self.core
+            .max_offset(OffsetSource::Any, queue, self.timeout)
+            .await
     }
 
     /// The first offset of a queue (31).
     pub async fn min_offset(&self, queue: &MessageQueue) -> Result<i64> {
-        self.core.min_offset(Source::Any, queue, self.timeout).await
+        self.core
+            .min_offset(OffsetSource::Any, queue, self.timeout)
+            .await
     }
 
     /// Offset of the first message of a queue stored at or after a time, ms (29).
     pub async fn search_offset(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         self.core
-            .offset_at(Source::Any, queue, timestamp, Some("LOWER"), self.timeout)
+            .offset_at(
+                OffsetSource::Any,
+                queue,
+                timestamp,
+                Some("LOWER"),
+                self.timeout,
+            )
             .await
     }
 
@@ -86,7 +96,7 @@ impl Admin {
         queue: &MessageQueue,
         offset: i64,
     ) -> Result<()> {
-        self.call(addr, store_offset(group, queue, offset))
+        self.call(addr, commit_offset_request(group, queue, offset))
             .await
             .map(drop)
     }
@@ -101,10 +111,10 @@ impl Admin {
         forward: bool,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
         let mut all = BTreeMap::new();
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for (_, addr) in self.brokers_of(topic).await? {
             let reset = self.reset_offsets_at(&addr, topic, group, timestamp, forward);
-            all.extend(effects.check(reset.await)?);
+            all.extend(effects.track(reset.await)?);
         }
         Ok(all)
     }
@@ -175,10 +185,10 @@ impl Admin {
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
         let mut resets = Vec::new();
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for queue in queues {
             let reset = self.reset_queue_offline(queue, group, timestamp, forward);
-            resets.push(effects.check(reset.await)?);
+            resets.push(effects.track(reset.await)?);
         }
         Ok(resets)
     }
@@ -245,9 +255,9 @@ impl Admin {
         topic: Option<&str>,
         offline: bool,
     ) -> Result<()> {
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for (_, addr) in self.brokers_of_group(from).await? {
-            effects.check(self.clone_offsets_at(&addr, from, to, topic, offline).await)?;
+            effects.track(self.clone_offsets_at(&addr, from, to, topic, offline).await)?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use minimq_protocol::body::{ReceivedQueue, ReceivedQueues, SetModeRequest};
 use minimq_protocol::code::{request, response};
 
 use super::Admin;
-use crate::core::unless_refused;
+use crate::core::none_if_refused;
 use crate::error::Result;
 
 impl Admin {
@@ -30,7 +30,7 @@ impl Admin {
         let request =
             Command::request(request::GET_RECEIVED_QUEUES).with_ext("consumerGroup", group);
         let found = self.fetch(addr, request, ReceivedQueues::from_json).await;
-        let found = unless_refused(response::REQUEST_CODE_NOT_SUPPORTED, found)?;
+        let found = none_if_refused(response::REQUEST_CODE_NOT_SUPPORTED, found)?;
         Ok(found.map(|found| found.queues).unwrap_or_default())
     }
 

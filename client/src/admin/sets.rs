@@ -16,7 +16,7 @@ use minimq_protocol::json;
 
 use super::Admin;
 use super::topics::topic_request;
-use crate::core::{body_of, unless_refused};
+use crate::core::{body_of, none_if_refused};
 use crate::error::Result;
 
 #[doc(hidden)]
@@ -50,7 +50,7 @@ impl Admin {
             Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
                 .with_ext(SETS_FIELD, "*");
         let found = self.fetch(addr, request, json::decode).await;
-        unless_refused(response::TOPIC_NOT_EXIST, found)
+        none_if_refused(response::TOPIC_NOT_EXIST, found)
     }
 
     /// Creates or updates a topic on `sets` with the queue counts and permission in `topic`, and applies the changes in

@@ -18,7 +18,7 @@ impl Admin {
         key: Option<&str>,
         max: usize,
     ) -> Result<Vec<WaitingMessage>> {
-        let topic = self.core.wrap(topic);
+        let topic = self.core.add_namespace(topic);
         let (route, mut all) = (self.core.route(&topic).await?, Vec::new());
         for (broker, _) in route.each_broker() {
             let addr = self.core.master(&topic, broker).await?;

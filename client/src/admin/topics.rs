@@ -17,7 +17,7 @@ use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
 
 use super::{Admin, masters, unsupported_setting};
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 
 pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Result<Command> {
@@ -63,7 +63,7 @@ impl Admin {
         let stored = self
             .full_topics(addr)
             .await
-            .map_err(|error| Effects::Possible.error(error))?
+            .map_err(|error| SideEffects::Possible.wrap_error(error))?
             .topic_config_table
             .remove(&topic.topic_name);
         let stored = stored
@@ -111,7 +111,7 @@ impl Admin {
             }
             answer => answer
                 .map(drop)
-                .map_err(|error| Effects::Possible.error(error)),
+                .map_err(|error| SideEffects::Possible.wrap_error(error)),
         }
     }
 
@@ -142,9 +142,9 @@ impl Admin {
         topic: &TopicConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
-            effects.check(self.create_topic(&addr, topic).await)?;
+            effects.track(self.create_topic(&addr, topic).await)?;
             done.push(addr);
         }
         Ok(done)
@@ -197,13 +197,13 @@ impl Admin {
     /// Deletes a topic at all masters of a cluster and at all name servers.
     pub async fn delete_topic(&self, topic: &str, cluster: &str) -> Result<()> {
         self.check_name_server_access().await?;
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
-            effects.check(self.delete_topic_at_broker(&addr, topic).await)?;
+            effects.track(self.delete_topic_at_broker(&addr, topic).await)?;
         }
         for addr in self.name_servers() {
             let deletion = self.delete_topic_at_name_server(&addr, topic, Some(cluster));
-            effects.check(deletion.await)?;
+            effects.track(deletion.await)?;
         }
         self.core.routes.forget(topic);
         Ok(())

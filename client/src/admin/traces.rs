@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{Admin, MessageLookup};
 use crate::clock::now_ms;
 use crate::error::Result;
-use crate::trace::{FIELD, RECORD, record};
+use crate::trace::{FIELD_SEPARATOR, RECORD_SEPARATOR, write_record};
 
 /// Maximum number of records read from one trace message.
 const MAX_RECORDS: usize = 100_000;
@@ -57,7 +57,7 @@ impl SendTrace {
             &self.success,
         ];
         let mut text = String::new();
-        record(&mut text, &fields);
+        write_record(&mut text, &fields);
         text
     }
 }
@@ -115,8 +115,8 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
     let mut started: BTreeMap<String, ConsumeTrace> = BTreeMap::new();
     let mut ended: BTreeMap<String, (i64, bool)> = BTreeMap::new();
     for (body, host) in bodies {
-        for record in body.split(RECORD).take(MAX_RECORDS) {
-            let fields: Vec<&str> = record.split(FIELD).collect();
+        for record in body.split(RECORD_SEPARATOR).take(MAX_RECORDS) {
+            let fields: Vec<&str> = record.split(FIELD_SEPARATOR).collect();
             let text = |index: usize| fields.get(index).copied().unwrap_or_default();
             let number = |index: usize| text(index).parse::<i64>().unwrap_or(0);
             match text(0) {

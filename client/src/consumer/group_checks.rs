@@ -32,7 +32,7 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
         {
             for topic in topics {
                 // Refresh the route first: a set that is back must be in the route before its problem is cleared.
-                core.doubt_route(topic.name()).await;
+                core.refresh_route_after_error(topic.name()).await;
                 topic.broker_sets.reconcile_with(&cluster);
             }
         }

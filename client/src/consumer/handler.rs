@@ -117,7 +117,7 @@ impl Handler {
         };
         hook_scope.end(end);
         let elapsed = started.elapsed();
-        stats.totals.handler_took(elapsed);
+        stats.totals.record_handler_time(elapsed);
         HandlerResult {
             outcomes,
             end,

@@ -99,7 +99,7 @@ impl Liveness {
                     // problem.
                     is_probe_enough |= poll.indicator.is_healthy();
                     poll.indicator.report_failure(&error);
-                    self.core.doubt_route(poll.topic).await;
+                    self.core.refresh_route_after_error(poll.topic).await;
                     _ = timeout(FAILOVER_CHECK_INTERVAL, probe_error.changed()).await;
                 }
                 None => tokio::select! {

@@ -16,10 +16,10 @@ use super::stream::MessageStream;
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::figures::ConsumerFigures;
 use crate::filter::Filter;
-use crate::queue_offsets::Source;
+use crate::queue_offsets::OffsetSource;
 use crate::rebalance::Allocation;
+use crate::stats::ConsumerFigures;
 
 /// Settings of a [`PullConsumer`], and how to start it.
 #[must_use = "a consumer starts only with `start`"]
@@ -233,11 +233,11 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let min = self
             .core()
-            .min_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
+            .min_offset(OffsetSource::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         let max = self
             .core()
-            .max_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
+            .max_offset(OffsetSource::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         if !(min..=max).contains(&offset) {
             return Err(Error::invalid(
@@ -253,7 +253,7 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .min_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
+            .min_offset(OffsetSource::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         self.queue_assignment().seek(&assigned, offset).await
     }
@@ -263,7 +263,7 @@ impl PullConsumer {
         let assigned = self.resolve_assigned(queue)?;
         let offset = self
             .core()
-            .max_offset(Source::Master, &assigned, OFFSET_TIMEOUT)
+            .max_offset(OffsetSource::Master, &assigned, OFFSET_TIMEOUT)
             .await?;
         self.queue_assignment().seek(&assigned, offset).await
     }
@@ -307,21 +307,31 @@ impl PullConsumer {
         if since
             < self
                 .core()
-                .max_offset(Source::Master, &queue, OFFSET_TIMEOUT)
+                .max_offset(OffsetSource::Master, &queue, OFFSET_TIMEOUT)
                 .await?
         {
             return Ok(since);
         }
         // The nearest message is the last one.
         self.core()
-            .offset_at(Source::Master, &queue, timestamp, None, OFFSET_TIMEOUT)
+            .offset_at(
+                OffsetSource::Master,
+                &queue,
+                timestamp,
+                None,
+                OFFSET_TIMEOUT,
+            )
             .await
     }
 
     /// All queues of a topic.
     pub async fn queues(&self, topic: &str) -> Result<Vec<MessageQueue>> {
         let core = self.core();
-        Ok(core.fetch_route(&core.wrap(topic)).await?.readable.to_vec())
+        Ok(core
+            .fetch_route(&core.add_namespace(topic))
+            .await?
+            .readable
+            .to_vec())
     }
 
     /// The consumer's stats since its start. Queries the brokers for the queues' end offsets to compute the lag.
@@ -342,7 +352,11 @@ impl PullConsumer {
 }
 
 fn with_namespace(core: &Core, queue: &MessageQueue) -> MessageQueue {
-    MessageQueue::new(core.wrap(&queue.topic), &*queue.broker_name, queue.queue_id)
+    MessageQueue::new(
+        core.add_namespace(&queue.topic),
+        &*queue.broker_name,
+        queue.queue_id,
+    )
 }
 
 impl std::fmt::Debug for PullConsumer {

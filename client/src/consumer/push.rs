@@ -16,10 +16,10 @@ use super::shared_methods::{shared_settings, status_and_stop};
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::Result;
-use crate::figures::ConsumerFigures;
 use crate::filter::Filter;
 use crate::hooks::ConsumeHook;
 use crate::rebalance::Allocation;
+use crate::stats::ConsumerFigures;
 
 /// Builder of a [`PushConsumer`]. Start the consumer with [`run`](Self::run), or with the variant that fits your
 /// handler:

@@ -12,8 +12,8 @@ use super::settings::{ReceiveSettings, StartFrom};
 use super::shared_methods::status_and_stop;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::figures::ConsumerFigures;
 use crate::filter::Filter;
+use crate::stats::ConsumerFigures;
 
 /// Settings of a [`Receiver`].
 #[must_use = "a receiver joins its group only with `start`"]

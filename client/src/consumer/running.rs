@@ -23,9 +23,9 @@ use super::settings::Settings;
 use crate::Delivery;
 use crate::core::{ConsumerMember, Core};
 use crate::error::{Error, Result};
-use crate::figures::ConsumerFigures;
-use crate::filter::{Filter, Subscription, Upload};
-use crate::trace::{Kind, Tracer};
+use crate::filter::{Filter, FilterUpload, Subscription};
+use crate::stats::ConsumerFigures;
+use crate::trace::{TraceKind, Tracer};
 
 /// Everything needed to start a consumer, as collected by its builder.
 pub(super) struct ConsumerSpec {
@@ -101,7 +101,7 @@ impl ConsumerSpec {
         for topic in &subscribed {
             membership.check_filter(&topic.subscription).await?;
         }
-        membership.core.heartbeat_alone().await;
+        membership.core.heartbeat_without_uploads().await;
         match &handle.mode {
             Mode::Pulling(assignment) => {
                 join_all(
@@ -138,7 +138,7 @@ impl ConsumerSpec {
             core, mut settings, ..
         } = self;
         core.check_open()?;
-        let group = core.wrap(&self.group);
+        let group = core.add_namespace(&self.group);
         name::check_group(&group)?;
         if group == name::DEFAULT_CONSUMER_GROUP {
             return Err(Error::invalid(
@@ -158,7 +158,7 @@ impl ConsumerSpec {
         let tracer = settings
             .trace
             .as_ref()
-            .map(|topic| Tracer::start(&core, &group, Kind::Consume, topic))
+            .map(|topic| Tracer::start(&core, &group, TraceKind::Consume, topic))
             .transpose()?;
         if let Some(tracer) = &tracer {
             settings.hooks.push(tracer.clone());
@@ -190,7 +190,7 @@ impl ConsumerSpec {
 }
 
 fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscription> {
-    let topic = core.wrap(topic);
+    let topic = core.add_namespace(topic);
     name::check_topic(&topic)?;
     Subscription::new(topic, filter)
 }
@@ -278,7 +278,7 @@ impl Consumer {
 
     pub(super) async fn unsubscribe(&self, topic: &str) {
         let membership = &self.membership;
-        membership.unsubscribe(&membership.core.wrap(topic));
+        membership.unsubscribe(&membership.core.add_namespace(topic));
         membership.changed.notify_one();
         membership.core.heartbeat().await;
     }
@@ -314,7 +314,7 @@ impl Consumer {
         self.membership
             .stats
             .totals
-            .figures(self.unfinished() as u64, lag)
+            .snapshot(self.unfinished() as u64, lag)
     }
 
     pub(super) async fn commit(&self) -> Result<()> {
@@ -338,7 +338,7 @@ impl Consumer {
             // Callers must not wait for ever if the runtime drops the task.
             let stopped = self.membership.stopped.clone().drop_guard();
             let consumer = self.clone();
-            self.membership.core.clean_up(async move {
+            self.membership.core.spawn_cleanup(async move {
                 consumer.drain_and_leave().await;
                 drop(stopped);
             });
@@ -411,7 +411,7 @@ impl ConsumerMember for RegisteredConsumer {
         self.0.membership.changed.notify_one();
     }
 
-    fn uploads(&self) -> Vec<Upload> {
+    fn uploads(&self) -> Vec<FilterUpload> {
         let membership = &self.0.membership;
         membership
             .topics()

@@ -7,7 +7,7 @@ use minimq_protocol::body::{ConsumeFromWhere, MessageModel, MessageQueue};
 
 use crate::error::{Error, Result};
 use crate::hooks::ConsumeHook;
-use crate::process_queue::Limits;
+use crate::process_queue::BufferLimits;
 use crate::rebalance::Allocation;
 
 /// Lower bound of all periods, so that a period of zero does not cause a busy loop.
@@ -77,7 +77,7 @@ pub(crate) struct Settings {
     pub(crate) handler_batch: usize,
     /// `None`: see [`Settings::pull_batch`].
     pub(crate) pull_batch: Option<i32>,
-    pub(crate) limits: Limits,
+    pub(crate) limits: BufferLimits,
     pub(crate) pull_pause: Duration,
     /// `None`: see [`Settings::handler_timeout`].
     pub(crate) handler_timeout: Option<Duration>,
@@ -107,7 +107,7 @@ impl Default for Settings {
             concurrency: 20,
             handler_batch: 1,
             pull_batch: None,
-            limits: Limits {
+            limits: BufferLimits {
                 messages: 1000,
                 bytes: 100 << 20,
                 span: Some(2000),

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock::now_ms;
-use crate::figures::Totals;
+use crate::stats::ConsumerCounters;
 
 const RATE_WINDOW_SECS: u64 = 60;
 const FAILURE_WINDOW_SECS: u64 = 3600;
@@ -37,7 +37,7 @@ struct TopicStats {
 pub(crate) struct Stats {
     started: Instant,
     pub(super) started_ms: i64,
-    pub(super) totals: Totals,
+    pub(super) totals: ConsumerCounters,
     topics: Mutex<HashMap<String, TopicStats>>,
 }
 
@@ -46,7 +46,7 @@ impl Default for Stats {
         Self {
             started: Instant::now(),
             started_ms: now_ms(),
-            totals: Totals::default(),
+            totals: ConsumerCounters::default(),
             topics: Mutex::default(),
         }
     }

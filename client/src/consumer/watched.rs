@@ -9,7 +9,7 @@ use super::membership::Membership;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::hooks::{Consuming, HandlerEnd};
-use crate::panics::contain;
+use crate::panics::catch_panic;
 
 /// Spans one handler call, from the `before` hooks to the `after` hooks. Holds `None` if there are no hooks.
 pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);
@@ -45,10 +45,10 @@ impl<'a> HookScope<'a> {
             span: None,
         };
         for hook in &membership.settings.hooks {
-            _ = contain("ConsumeHook::before", || hook.before(&call.hook_context()));
+            _ = catch_panic("ConsumeHook::before", || hook.before(&call.hook_context()));
         }
         call.span = membership.settings.hooks.iter().find_map(|hook| {
-            contain("ConsumeHook::span", || hook.span(&call.hook_context())).ok()?
+            catch_panic("ConsumeHook::span", || hook.span(&call.hook_context())).ok()?
         });
         Self(Some(call))
     }
@@ -69,7 +69,7 @@ impl<'a> HookScope<'a> {
         }
         let elapsed = call.started.elapsed();
         for hook in &call.membership.settings.hooks {
-            _ = contain("ConsumeHook::after", || {
+            _ = catch_panic("ConsumeHook::after", || {
                 hook.after(&call.hook_context(), end, elapsed)
             });
         }

@@ -1,4 +1,4 @@
-//! Asks the endpoint.
+//! Fetches the list of name server addresses from the HTTP endpoint set with `ClientBuilder::name_server_endpoint`.
 
 use std::io::Read;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::ENDPOINT;
 use crate::error::{Error, Result};
 
-/// Limit in bytes of the head of an endpoint's answer, and of its body.
+/// Maximum size in bytes of the response's headers, and separately of its body.
 const MAX_ENDPOINT_ANSWER: u64 = 64 * 1024;
 
 /// Fetches the list from an HTTP endpoint. Expects status 200, and reads the first line of the body.
@@ -20,7 +20,8 @@ pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<Strin
     let io = |source| Error::io(format!("asking {url} for name servers"), source);
     let target = url.to_owned();
     let exchange = tokio::task::spawn_blocking(move || http_get(&target, timeout));
-    // This time limit includes the wait for a free thread. The one in `http_get` frees the thread.
+    // This timeout includes the wait for a blocking thread. The timeout in `http_get` ensures that the thread is
+    // released.
     match tokio::time::timeout(timeout, exchange).await {
         Ok(Ok(Ok((status, body)))) => endpoint_list(status, &body).ok_or_else(|| {
             Error::bad_answer(url, format!("no name servers (HTTP status {status})"))

@@ -46,12 +46,12 @@ impl Outgoing {
         let Some(first) = messages.first() else {
             return Err(Error::invalid("batch", "it has no message"));
         };
-        let (first_topic, waits_for_store) = (first.topic.clone(), first.waits());
+        let (first_topic, waits_for_store) = (first.topic.clone(), first.waits_for_store());
         let dedup_id = messages
             .iter()
-            .find_map(Message::given_dedup_id)
+            .find_map(Message::get_dedup_id)
             .map(str::to_owned);
-        let topic = producer.core.wrap(&first_topic);
+        let topic = producer.core.add_namespace(&first_topic);
         let refuse = |reason: String| Error::Message {
             topic: topic.clone(),
             reason,
@@ -65,7 +65,7 @@ impl Outgoing {
         let mut keys = String::with_capacity(messages.len() * (MAX_ID_LEN + 1));
         for mut message in messages {
             producer.add_producer_properties(&mut message);
-            if message.topic != first_topic || message.waits() != waits_for_store {
+            if message.topic != first_topic || message.waits_for_store() != waits_for_store {
                 return Err(refuse(
                     "all messages of a batch must have the same topic and the same setting for waiting until they are stored".to_owned(),
                 ));

@@ -209,7 +209,7 @@ impl Batcher {
             linger,
         } = self.batching;
         let len = BATCH_RECORD_OVERHEAD + message.body.len() + properties.len();
-        let waits_for_store = message.waits();
+        let waits_for_store = message.waits_for_store();
         let mut open = self.open.lock();
         if open.closed {
             return Err(Error::Closed);
@@ -277,7 +277,7 @@ impl OpenBatches {
 impl TopicBatches {
     fn new(shared: &ProducerState, topic: &str) -> Result<Self> {
         name::check_topic(topic)?;
-        let name = shared.core.wrap(topic);
+        let name = shared.core.add_namespace(topic);
         name::check_send_allowed(&name)?;
         Ok(Self {
             name,

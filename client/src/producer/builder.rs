@@ -23,11 +23,11 @@ use super::transaction_state::{TransactionChecker, TransactionState};
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::figures::Sends;
 use crate::hooks::SendHook;
 use crate::shutdown::Shutdown;
+use crate::stats::SendCounters;
 use crate::time_limits;
-use crate::trace::{Kind, Tracer};
+use crate::trace::{TraceKind, Tracer};
 
 /// Maximum number of concurrent transaction checks. Further checks are ignored, and the broker repeats them.
 const MAX_TRANSACTION_CHECKS: usize = 2000;
@@ -243,16 +243,21 @@ impl ProducerBuilder {
 
     /// Creates the producer. It connects to brokers at the first send, or with [`Producer::warm_up`].
     pub async fn build(mut self) -> Result<Producer> {
-        let group = self.core.wrap(&self.group);
+        let group = self.core.add_namespace(&self.group);
         let tracer = match self.trace.take() {
-            Some(topic) => Some(Tracer::start(&self.core, &group, Kind::Produce, &topic)?),
+            Some(topic) => Some(Tracer::start(
+                &self.core,
+                &group,
+                TraceKind::Produce,
+                &topic,
+            )?),
             None => None,
         };
         self.build_with_tracer(tracer)
     }
 
     pub(crate) fn build_with_tracer(mut self, tracer: Option<Arc<Tracer>>) -> Result<Producer> {
-        let group = self.core.wrap(&self.group);
+        let group = self.core.add_namespace(&self.group);
         name::check_group(&group)?;
         if group == name::DEFAULT_PRODUCER_GROUP {
             return Err(Error::invalid(
@@ -264,7 +269,7 @@ impl ProducerBuilder {
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
-        match features.need(kind.feature(), "compression") {
+        match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
             Err(missing) if self.settings.compress_from != usize::MAX => return Err(missing),
             _ => {}
@@ -299,7 +304,7 @@ impl ProducerBuilder {
             delay_levels: DashMap::new(),
             strict_order_queues: DashMap::new(),
             dedup_topics: Default::default(),
-            send_counters: Sends::default(),
+            send_counters: SendCounters::default(),
             transaction_checker: self.checker,
         }))
     }

@@ -2,27 +2,27 @@
 
 use crate::hooks::{SendHook, Sending, Sent, TransactionEnd};
 use crate::message::Message;
-use crate::panics::contain;
+use crate::panics::catch_panic;
 
 pub(super) struct PanicSafeHook<H>(pub(super) H);
 
 impl<H: SendHook> SendHook for PanicSafeHook<H> {
     fn properties(&self, message: &Message) -> Vec<(String, String)> {
-        contain("SendHook::properties", || self.0.properties(message)).unwrap_or_default()
+        catch_panic("SendHook::properties", || self.0.properties(message)).unwrap_or_default()
     }
 
     /// A panic counts as a veto of the send.
     fn before(&self, sending: &Sending<'_>) -> Result<(), String> {
-        contain("SendHook::before", || self.0.before(sending))
+        catch_panic("SendHook::before", || self.0.before(sending))
             .map_err(|panic| format!("it panicked: {panic}"))?
     }
 
     fn after(&self, sending: &Sending<'_>, sent: &Sent<'_>) {
-        let _ = contain("SendHook::after", || self.0.after(sending, sent));
+        let _ = catch_panic("SendHook::after", || self.0.after(sending, sent));
     }
 
     fn transaction_ended(&self, end: &TransactionEnd<'_>) {
-        let _ = contain("SendHook::transaction_ended", || {
+        let _ = catch_panic("SendHook::transaction_ended", || {
             self.0.transaction_ended(end)
         });
     }

@@ -97,8 +97,8 @@ impl ProducerState {
 
     /// Whether a message may have to go to the set of its `DEDUP_ID`, and so cannot take the next queue or join a batch.
     pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
-        message.given_dedup_id().is_some()
-            && self.may_reach_several_sets(&self.core.wrap(&message.topic))
+        message.get_dedup_id().is_some()
+            && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))
     }
 
     /// A queue of the set that gets all messages with this `DEDUP_ID`, from any producer. `None`: any queue will do.
@@ -118,7 +118,10 @@ impl ProducerState {
             return Ok(None);
         }
         // A set remains the home of its ids while it is temporarily down.
-        let absent = self.core.routes.missed_masters(topic, HOME_GRACE_PERIOD);
+        let absent = self
+            .core
+            .routes
+            .masters_lost_within(topic, HOME_GRACE_PERIOD);
         let mut sets: BTreeSet<&str> = absent.iter().map(String::as_str).collect();
         for set in &route.data.queue_datas {
             if perm::is_writable(set.perm) && set.write_queue_nums > 0 {

@@ -278,7 +278,7 @@ impl<'p> Attempt<'p> {
             Ok(answer) => {
                 shared
                     .core
-                    .follow_forwarding(&answer, &destination.queue.topic);
+                    .refresh_route_if_forwarded(&answer, &destination.queue.topic);
                 let settings = &shared.core.settings;
                 SendReceipt::from_answer(
                     settings,

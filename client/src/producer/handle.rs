@@ -20,8 +20,8 @@ use super::transaction_state::TransactionState;
 use super::{batcher, keyed, keyed_batcher, request_reply, transaction};
 use crate::core::ProducerMember;
 use crate::error::{Error, Result};
-use crate::figures::ProducerFigures;
 use crate::message::Message;
+use crate::stats::ProducerFigures;
 
 /// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All methods take
 /// the message by value, wait while too many sends are in flight, and return an error after the time limit of the
@@ -87,14 +87,14 @@ impl Producer {
     pub fn send(&self, message: Message) -> impl Future<Output = Result<SendReceipt>> + Send {
         self.shared()
             .send_counters
-            .count(1, FastSend::new(self.shared(), message))
+            .track_unpin(1, FastSend::new(self.shared(), message))
     }
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
         self.shared()
             .send_counters
-            .counted(1, self.send_copy(Some(queue), message, None, None))
+            .track(1, self.send_copy(Some(queue), message, None, None))
             .await
     }
 
@@ -137,7 +137,7 @@ impl Producer {
         let Some(queue) = queue else {
             return self.shared().send(&outgoing, SendTarget::Any).await;
         };
-        let topic = self.shared().core.wrap(&queue.topic);
+        let topic = self.shared().core.add_namespace(&queue.topic);
         if topic != outgoing.topic {
             return Err(Error::invalid(
                 "queue",
@@ -193,7 +193,7 @@ impl Producer {
                 .send_within(&outgoing, SendTarget::Queue(&queue), remaining)
                 .await
         };
-        shared.send_counters.counted(1, sending).await
+        shared.send_counters.track(1, sending).await
     }
 
     /// Sends a message to the queue whose index `select` returns. If it panics, the send fails with [`Error::Invalid`].
@@ -207,7 +207,7 @@ impl Producer {
                 .send(&outgoing, SendTarget::Selected(&select))
                 .await
         };
-        self.shared().send_counters.counted(1, sending).await
+        self.shared().send_counters.track(1, sending).await
     }
 
     /// Sends a message without waiting for an answer. If it is lost, nobody notices.
@@ -216,7 +216,7 @@ impl Producer {
             let outgoing = Outgoing::single(self.shared(), message)?;
             self.shared().send_oneway(&outgoing).await
         };
-        self.shared().send_counters.counted(1, sending).await
+        self.shared().send_counters.track(1, sending).await
     }
 
     /// Sends messages of one topic in one request. Either all are stored or none. Together they must not exceed the
@@ -235,7 +235,7 @@ impl Producer {
             let outgoing = Outgoing::batch(self.shared(), messages)?;
             self.shared().send(&outgoing, SendTarget::Any).await
         };
-        self.shared().send_counters.counted(count, sending).await
+        self.shared().send_counters.track(count, sending).await
     }
 
     /// Sends a message together with others that are sent at about the same time, see [`batch_tasks`](crate::ProducerBuilder::batch_tasks).
@@ -258,7 +258,7 @@ impl Producer {
     ) -> impl Future<Output = Result<SendReceipt>> + Send {
         self.shared()
             .send_counters
-            .count(1, BatchedSend::new(self.shared(), message))
+            .track_unpin(1, BatchedSend::new(self.shared(), message))
     }
 
     /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
@@ -268,13 +268,13 @@ impl Producer {
         let shared = self.shared();
         shared
             .send_counters
-            .counted(1, keyed_batcher::send(shared, key, message))
+            .track(1, keyed_batcher::send(shared, key, message))
             .await
     }
 
     /// The producer's send counters since its start.
     pub fn figures(&self) -> ProducerFigures {
-        self.shared().send_counters.figures()
+        self.shared().send_counters.snapshot()
     }
 
     /// Sends a message that consumers see only after [`Transaction::commit`]. Prefer
@@ -297,7 +297,7 @@ impl Producer {
     pub async fn begin(&self, message: Message) -> Result<Transaction> {
         self.shared()
             .send_counters
-            .counted(1, transaction::begin(self.shared(), message))
+            .track(1, transaction::begin(self.shared(), message))
             .await
     }
 
@@ -347,7 +347,7 @@ impl Producer {
     pub async fn request(&self, message: Message, timeout: Duration) -> Result<crate::Delivery> {
         self.shared()
             .send_counters
-            .counted(1, request_reply::request(self.shared(), message, timeout))
+            .track(1, request_reply::request(self.shared(), message, timeout))
             .await
     }
 
@@ -359,13 +359,13 @@ impl Producer {
     ) -> Result<SendReceipt> {
         self.shared()
             .send_counters
-            .counted(1, request_reply::reply(self.shared(), to, body.into()))
+            .track(1, request_reply::reply(self.shared(), to, body.into()))
             .await
     }
 
     /// Queues to which a topic's messages are sent.
     pub async fn queues(&self, topic: &str) -> Result<Vec<MessageQueue>> {
-        let topic = self.shared().core.wrap(topic);
+        let topic = self.shared().core.add_namespace(topic);
         let route = self
             .shared()
             .core
@@ -379,7 +379,7 @@ impl Producer {
     pub async fn warm_up(&self, topics: &[&str]) -> Result<()> {
         let shared = self.shared();
         for topic in topics {
-            let topic = shared.core.wrap(topic);
+            let topic = shared.core.add_namespace(topic);
             let route = shared
                 .core
                 .route_to_send(&topic, shared.settings.new_topic_queues)
@@ -414,7 +414,7 @@ impl Drop for Handle {
         let shared = self.shared.clone();
         batcher::flush_and_close(&shared);
         if shared.leave() {
-            shared.core.clone().clean_up(async move {
+            shared.core.clone().spawn_cleanup(async move {
                 shared.batch_tasks.close();
                 shared.batch_tasks.wait().await;
                 if let Some(tracer) = &shared.tracer {
@@ -478,12 +478,12 @@ impl ProducerMember for ProducerState {
         async move {
             if let Some(running) = self.shutdown.begin() {
                 let producer = self.clone();
-                self.core.clean_up(async move {
+                self.core.spawn_cleanup(async move {
                     producer.drain_and_leave().await;
                     drop(running);
                 });
             }
-            self.shutdown.ended().await;
+            self.shutdown.wait_until_ended().await;
         }
         .boxed()
     }

@@ -63,7 +63,7 @@ impl ProducerState {
         let (core, topic) = (self.core.clone(), queue.topic.clone());
         self.core
             .runtime
-            .spawn(async move { core.doubt_route(&topic).await });
+            .spawn(async move { core.refresh_route_after_error(&topic).await });
         if probes.contains_key(&queue.broker_name) {
             return;
         }
@@ -123,7 +123,7 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
             break;
         }
         // Sends now avoid this broker, so no failed send would trigger the route refresh that finds a new master.
-        core.doubt_route(&queue.topic).await;
+        core.refresh_route_after_error(&queue.topic).await;
     }
     hung.remove(&queue.broker_name);
 }

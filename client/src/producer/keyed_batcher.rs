@@ -49,7 +49,7 @@ impl PendingQueue {
             messages.first().is_none_or(|first| {
                 first.may_be_batched()
                     && next.may_be_batched()
-                    && first.waits() == next.waits()
+                    && first.waits_for_store() == next.waits_for_store()
                     && messages.len() < batching.max_messages
                     && bytes + estimated_size(next) <= batching.max_bytes
             })
@@ -69,7 +69,10 @@ pub(super) async fn send(
     key: &str,
     mut message: Message,
 ) -> Result<SendReceipt> {
-    let (pending_queues, topic) = (&shared.pending_queues, shared.core.wrap(&message.topic));
+    let (pending_queues, topic) = (
+        &shared.pending_queues,
+        shared.core.add_namespace(&message.topic),
+    );
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
     message.check(shared.settings.max_message_size)?;

@@ -40,9 +40,9 @@ pub(super) async fn request(
     let timeout = time_limits::checked("timeout", timeout)?;
     let deadline = Instant::now() + timeout;
     let correlation_id = random::id();
-    message.reserve(property::CORRELATION_ID, correlation_id.clone());
-    message.reserve(property::REPLY_TO_CLIENT, core.client_id.clone());
-    message.reserve(property::TTL, timeout.as_millis().to_string());
+    message.set_reserved(property::CORRELATION_ID, correlation_id.clone());
+    message.set_reserved(property::REPLY_TO_CLIENT, core.client_id.clone());
+    message.set_reserved(property::TTL, timeout.as_millis().to_string());
     let outgoing = Outgoing::single(shared, message)?;
     let timeout_error = || Error::Timeout {
         what: format!("no reply to a request to topic {}", outgoing.topic),
@@ -98,7 +98,7 @@ async fn register_for_replies(
     }
     // Wait only briefly: a hung broker may also cost the request and the reply a third of the timeout each. The
     // heartbeats continue in the background.
-    let _ = tokio::time::timeout(timeout / 6, core.heartbeat_alone()).await;
+    let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     Ok(())
 }
 
@@ -117,18 +117,18 @@ pub(super) async fn reply(
     };
     let cluster = required_property(property::CLUSTER)?;
     let mut message = Message::new(reply_topic(&cluster), body);
-    message.reserve(
+    message.set_reserved(
         property::CORRELATION_ID,
         required_property(property::CORRELATION_ID)?,
     );
-    message.reserve(
+    message.set_reserved(
         property::REPLY_TO_CLIENT,
         required_property(property::REPLY_TO_CLIENT)?,
     );
     if let Some(ttl) = to.property(property::TTL) {
-        message.reserve(property::TTL, ttl);
+        message.set_reserved(property::TTL, ttl);
     }
-    message.reserve(property::MSG_TYPE, "reply");
+    message.set_reserved(property::MSG_TYPE, "reply");
     let outgoing = Outgoing::single(shared, message)?;
     shared.send(&outgoing, SendTarget::Any).await
 }

@@ -51,7 +51,7 @@ impl Outgoing {
         unique_key: String,
     ) -> Result<Self> {
         producer.add_producer_properties(&mut message);
-        message.topic = producer.core.wrap(&message.topic);
+        message.topic = producer.core.add_namespace(&message.topic);
         let settings = &producer.settings;
         message.check(settings.max_message_size)?;
         name::check_send_allowed(&message.topic)?;
@@ -87,7 +87,7 @@ impl Outgoing {
             properties,
             body,
             unique_keys: unique_key,
-            dedup_id: message.given_dedup_id().map(str::to_owned),
+            dedup_id: message.get_dedup_id().map(str::to_owned),
             delay_level: message.delay_level,
             is_timed: message.is_timed(),
             topic: message.topic,
@@ -190,7 +190,7 @@ impl ProducerState {
         }
         let namespace = &self.core.settings.namespace;
         if !namespace.is_empty() {
-            message.reserve(property::INSTANCE_ID, namespace.clone());
+            message.set_reserved(property::INSTANCE_ID, namespace.clone());
         }
     }
 
@@ -390,7 +390,8 @@ impl ProducerState {
             .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline, limit)
             .await;
         if let Ok(answer) = &answer {
-            self.core.follow_forwarding(answer, &outgoing.topic);
+            self.core
+                .refresh_route_if_forwarded(answer, &outgoing.topic);
         }
         let (result, answer) = match answer {
             Ok(answer) => (
@@ -555,10 +556,9 @@ impl ProducerState {
             SendTarget::Queue(queue) => Ok(queue),
             SendTarget::Selected(_) if queues.is_empty() => Err(no_queue()),
             SendTarget::Selected(select) => {
-                let at =
-                    panics::contain("the queue selector", || select(queues)).map_err(|panic| {
-                        Error::invalid("queue selector", format!("panicked: {panic}"))
-                    })?;
+                let at = panics::catch_panic("the queue selector", || select(queues)).map_err(
+                    |panic| Error::invalid("queue selector", format!("panicked: {panic}")),
+                )?;
                 queues.get(at).ok_or_else(|| {
                     Error::invalid(
                         "queue selector",

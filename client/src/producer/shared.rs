@@ -17,9 +17,9 @@ use super::quota_waiters::QuotaWaitQueues;
 use super::settings::Settings;
 use super::transaction_state::TransactionChecker;
 use crate::core::Core;
-use crate::figures::Sends;
 use crate::hooks::SendHook;
 use crate::shutdown::Shutdown;
+use crate::stats::SendCounters;
 use crate::trace::Tracer;
 
 /// The state that the clones of a producer and its tasks share.
@@ -47,7 +47,7 @@ pub(crate) struct ProducerState {
     pub(super) pending_queues: PendingQueues,
     /// The sends that wait because a broker's quota is exceeded.
     pub(super) quota_wait_queues: QuotaWaitQueues,
-    pub(super) send_counters: Sends,
+    pub(super) send_counters: SendCounters,
     /// Cancelled when the producer ends, to send open batches at once.
     pub(super) stopping: CancellationToken,
     /// The tasks that send batches, and the one that waits until batches are due.

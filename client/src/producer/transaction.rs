@@ -115,8 +115,8 @@ pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Resu
         ));
     }
     let mut message = message.without_delay();
-    message.reserve(property::TRAN_MSG, "true");
-    message.reserve(property::PGROUP, shared.group.clone());
+    message.set_reserved(property::TRAN_MSG, "true");
+    message.set_reserved(property::PGROUP, shared.group.clone());
     let outgoing = Outgoing::single(shared, message)?;
     let receipt = shared.send(&outgoing, SendTarget::Any).await?;
     Ok(Transaction {

@@ -26,10 +26,10 @@ use crate::Delivery;
 use crate::consumer::handler::Handler;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerEvent;
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
-use crate::panics::contain;
-use crate::queue_offsets::Source;
+use crate::panics::catch_panic;
+use crate::queue_offsets::OffsetSource;
 
 /// How long the queues of a slow broker may delay a step that concerns all queues.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -328,11 +328,11 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        results.retain(|result| !matches!(result, Ok(Effects::None)));
-        let mut effects = Effects::of(&results);
+        results.retain(|result| !matches!(result, Ok(SideEffects::None)));
+        let mut effects = SideEffects::of(&results);
         results
             .into_iter()
-            .try_for_each(|result| effects.check(result).map(drop))
+            .try_for_each(|result| effects.track(result).map(drop))
     }
 
     pub(in crate::consumer) async fn committed(&self, queue: &MessageQueue) -> Result<Option<i64>> {
@@ -349,7 +349,11 @@ impl Assignment {
         // Ask the brokers: the end offset from the last pull is stale precisely when the consumer is stuck.
         let lags = queues.iter().map(|queue| async {
             let end = core
-                .max_offset(Source::Master, &queue.queue, core.settings.request_timeout)
+                .max_offset(
+                    OffsetSource::Master,
+                    &queue.queue,
+                    core.settings.request_timeout,
+                )
                 .await
                 .ok()?;
             Some((end - queue.committable()).max(0) as u64)
@@ -408,13 +412,13 @@ impl Assignment {
             ..
         } = self.membership();
         if let Some(subscription) = self.membership().subscription(topic) {
-            subscription.bump();
-            core.want_heartbeat();
+            subscription.bump_version();
+            core.request_heartbeat();
         }
         tracing::info!(group, %topic, queues = queues.len(), "assigned queues changed");
         let topic = core.strip_namespace(topic).into_owned();
         if let Some(callback) = &settings.on_assignment {
-            _ = contain("on_assignment", || callback(&topic, queues));
+            _ = catch_panic("on_assignment", || callback(&topic, queues));
         }
         health.emit(ConsumerEvent::Assigned {
             topic,

@@ -14,7 +14,7 @@ use super::assignment::Assignment;
 use crate::consumer::membership::{Membership, SubscribedTopic};
 use crate::core::body_of;
 use crate::error::{Error, Result};
-use crate::panics::contain;
+use crate::panics::catch_panic;
 use crate::rebalance::Allocation;
 use crate::route::Route;
 
@@ -90,7 +90,7 @@ async fn allocate_queues(
     if ids.iter().filter(|id| *id == own_id).count() > 1 {
         tracing::warn!(group, client_id = %own_id, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
     }
-    let share = contain("the allocation", || {
+    let share = catch_panic("the allocation", || {
         settings.allocation.allocate(own_id, &route.readable, &ids)
     })
     .map_err(|panic| Error::invalid("allocation", format!("it panicked: {panic}")))?
@@ -124,7 +124,7 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     }
     let ids = select_ok(requests).await.map(|(ids, _others)| ids);
     if matches!(ids, Err(Error::Call(_))) {
-        membership.core.doubt_route(topic).await;
+        membership.core.refresh_route_after_error(topic).await;
     }
     ids
 }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::offset_store::{CommitKind, OffsetStore};
 use super::queue::{AssignedQueue, Phase};
 use crate::consumer::status::ConsumerPart;
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// An unchanged offset is committed again after this time, in case the broker has lost it.
@@ -22,7 +22,7 @@ pub(super) async fn commit(
     store: &OffsetStore,
     queue: &AssignedQueue,
     kind: CommitKind,
-) -> Result<Effects> {
+) -> Result<SideEffects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
     let is_up_to_date = last.offset == Some(offset)
@@ -31,7 +31,7 @@ pub(super) async fn commit(
             CommitKind::Oneway => last.at.elapsed() < RECOMMIT_INTERVAL,
         };
     if is_up_to_date || last.is_final || matches!(queue.phase(), Phase::SeekingTo(_)) {
-        return Ok(Effects::None);
+        return Ok(SideEffects::None);
     }
     if matches!(store, OffsetStore::Broker { .. }) {
         check_ownership(queue).await?;
@@ -41,7 +41,7 @@ pub(super) async fn commit(
         kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
     last.offset = Some(offset);
     last.at = Instant::now();
-    Ok(Effects::Possible)
+    Ok(SideEffects::Possible)
 }
 
 async fn check_ownership(queue: &AssignedQueue) -> Result<()> {

@@ -177,7 +177,7 @@ async fn settle(
     };
     let pause = outcome.delay().unwrap_or_default().max(LOCAL_RETRY_DELAY);
     tracing::warn!(id = delivery.id(), %error, "a message cannot be sent back; it is tried again here in {pause:?}");
-    delivery.failed_here();
+    delivery.record_local_failure();
     let task_queue = queue.clone();
     queue.spawn_until_draining(async move {
         tokio::time::sleep(pause).await;

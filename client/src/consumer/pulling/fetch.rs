@@ -104,7 +104,7 @@ impl Fetcher {
                 early_pulls = 0;
                 continue;
             };
-            let pause = if error.is_early() && early_pulls < MAX_EARLY_PULLS {
+            let pause = if error.is_subscription_unknown() && early_pulls < MAX_EARLY_PULLS {
                 early_pulls += 1;
                 EARLY_PULL_BACKOFF
             } else {
@@ -172,7 +172,7 @@ impl Fetcher {
             }
         };
         self.suggested_broker = header.suggest_which_broker_id;
-        let requested_offset = queue.read(ProcessQueue::next);
+        let requested_offset = queue.read(ProcessQueue::next_offset);
         let (count, unpack_error) =
             self.unpack(&header, records, subscription.as_deref(), reservation);
         stats.record_pull(&queue.queue.topic, count, started.elapsed());
@@ -193,7 +193,7 @@ impl Fetcher {
         self.slot.indicator.report_healthy();
         if count > 0 && !settings.pull_pause.is_zero() {
             sleep(settings.pull_pause).await;
-        } else if queue.read(ProcessQueue::next) == requested_offset {
+        } else if queue.read(ProcessQueue::next_offset) == requested_offset {
             // Avoid a busy loop with a server that answers an empty pull at once.
             sleep_until(started + MIN_PERIOD).await;
         }
@@ -235,13 +235,13 @@ impl Fetcher {
         } = &*self.queue.membership;
         let recipient = Recipient::new(&core.settings, group);
         let held_bytes = self.queue.read(ProcessQueue::bytes);
-        let mut next = self.queue.read(ProcessQueue::next);
+        let mut next = self.queue.read(ProcessQueue::next_offset);
         let mut messages = Vec::new();
         let mut unpacked = budget.charge(0);
         let result = split_records(records).try_for_each(|record| {
             let record = record.map_err(UnpackError::MalformedRecord)?;
             next = record.queue_offset();
-            if subscription.is_none_or(|subscription| subscription.takes(record.tags())) {
+            if subscription.is_none_or(|subscription| subscription.matches_tag(record.tags())) {
                 let is_compressed = sys_flag::message::is_compressed(record.sys_flag());
                 // Uncompressed bodies share the answer's buffer, so of those only the first is checked against the
                 // budget.
@@ -255,7 +255,7 @@ impl Fetcher {
                         record_bytes: record.size(),
                     });
                 }
-                let body = match Delivery::plain_body(&core.settings, &record) {
+                let body = match Delivery::decompressed_body(&core.settings, &record) {
                     Ok(body) => body,
                     Err(error) => return Err(UnpackError::UnreadableBody(record, error)),
                 };
@@ -325,7 +325,7 @@ impl Fetcher {
     fn unreadable_error(&self, reason: impl ToString) -> Error {
         Error::Unreadable {
             queue: (*self.queue.queue).clone(),
-            offset: self.queue.read(ProcessQueue::next),
+            offset: self.queue.read(ProcessQueue::next_offset),
             reason: reason.to_string(),
         }
     }
@@ -334,7 +334,7 @@ impl Fetcher {
     async fn recover_from(&self, error: &Error) {
         let core = &self.queue.membership.core;
         match error {
-            _ if error.is_early() => core.want_heartbeat(),
+            _ if error.is_subscription_unknown() => core.request_heartbeat(),
             Error::Call(_)
             | Error::BrokerNotFound { .. }
             | Error::NoFilterServer { .. }
@@ -342,7 +342,10 @@ impl Fetcher {
             | Error::Refused {
                 code: response::TOPIC_NOT_EXIST | response::NO_PERMISSION,
                 ..
-            } => core.doubt_route(&self.queue.queue.topic).await,
+            } => {
+                core.refresh_route_after_error(&self.queue.queue.topic)
+                    .await
+            }
             _ => {}
         }
     }

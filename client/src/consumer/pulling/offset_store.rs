@@ -10,7 +10,7 @@ use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::queue_offsets::store_offset;
+use crate::queue_offsets::commit_offset_request;
 
 /// Timeout of the requests that read or commit offsets.
 pub(crate) const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,7 +74,7 @@ impl OffsetStore {
         match self {
             Self::Broker { core, group } => {
                 let addr = core.master_or_slave(queue).await?;
-                let request = store_offset(group, queue, offset);
+                let request = commit_offset_request(group, queue, offset);
                 match kind {
                     CommitKind::Confirmed => tokio::select! {
                         biased;
@@ -94,7 +94,7 @@ async fn wait_for_new_master(core: &Core, queue: &MessageQueue, addr: &str) -> E
     let started = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(MASTER_CHECK_INTERVAL).await;
-        core.doubt_route(&queue.topic).await;
+        core.refresh_route_after_error(&queue.topic).await;
         if let Some(master) = core
             .routes
             .master(&queue.broker_name)

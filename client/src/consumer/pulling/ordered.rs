@@ -54,7 +54,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
             queue.finish([offset]);
             continue;
         }
-        delivery.failed_here();
+        delivery.record_local_failure();
         if delivery.local_retries >= STALLED_AFTER_FAILURES {
             let reason = format!(
                 "its handler has failed {} times: {}",

@@ -126,7 +126,10 @@ impl QueueRunner {
                 Err(error) => slot.indicator.report_failure(&error),
             }
             tokens.acquiring = None;
-            tokio::join!(core.doubt_route(&slot.queue.topic), sleep(RETRY_BACKOFF));
+            tokio::join!(
+                core.refresh_route_after_error(&slot.queue.topic),
+                sleep(RETRY_BACKOFF)
+            );
         };
         let in_file = match &self.store {
             OffsetStore::File(file) => file.read(&slot.queue),
@@ -172,7 +175,7 @@ impl QueueRunner {
                 return;
             }
             if !is_locked {
-                core.doubt_route(&slot.queue.topic).await;
+                core.refresh_route_after_error(&slot.queue.topic).await;
             }
         }
     }

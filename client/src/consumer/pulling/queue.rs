@@ -237,7 +237,7 @@ impl AssignedQueue {
     /// message.
     pub(super) fn correct_offset(&self, to: i64, min_offset: i64) {
         let Membership { group, health, .. } = &*self.membership;
-        let from = self.read(ProcessQueue::next);
+        let from = self.read(ProcessQueue::next_offset);
         if to > from && to <= min_offset {
             // The broker has deleted old messages. Those that were pulled before are still consumed.
             self.put(Vec::new(), to);

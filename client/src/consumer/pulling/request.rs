@@ -149,7 +149,7 @@ impl Pull<'_> {
             consumer_group: group,
             topic: self.topic(),
             queue_id: self.queue.queue.queue_id,
-            queue_offset: self.queue.read(ProcessQueue::next),
+            queue_offset: self.queue.read(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
             sys_flag: pull::build(commit, true, send_expression, class_filter, false),
             commit_offset: if commit { committable } else { 0 },

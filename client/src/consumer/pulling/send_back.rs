@@ -81,7 +81,7 @@ impl<'a> SendBack<'a> {
         } else {
             self.core.master(&queue.topic, &queue.broker_name).await?
         };
-        let (id, topic) = (delivery.id(), self.core.wrap(delivery.topic()));
+        let (id, topic) = (delivery.id(), self.core.add_namespace(delivery.topic()));
         let header = ConsumerSendMsgBackRequest {
             offset: delivery.record().physical_offset(),
             group: self.group,
@@ -93,7 +93,7 @@ impl<'a> SendBack<'a> {
             bname: Some(&queue.broker_name),
         };
         let mut request = Command::request_with(request::CONSUMER_SEND_MSG_BACK, &header);
-        if let Some(text) = delivery.new_error() {
+        if let Some(text) = delivery.error_to_report() {
             request = request.with_ext(LAST_ERROR, &error_text(&text));
         }
         self.core.call(&addr, request, TIMEOUT).await.map(drop)
@@ -136,11 +136,14 @@ impl<'a> SendBack<'a> {
                 && !is_timer_property(name)
         });
         properties.push(property::ORIGIN_MESSAGE_ID, &origin);
-        properties.push(property::RETRY_TOPIC, &self.core.wrap(delivery.topic()));
+        properties.push(
+            property::RETRY_TOPIC,
+            &self.core.add_namespace(delivery.topic()),
+        );
         if let Some((name, value)) = &delay_property {
             properties.push(name, value);
         }
-        if let Some(text) = delivery.new_error() {
+        if let Some(text) = delivery.error_to_report() {
             properties = with_error(properties, &text);
         }
         let compression_flags = sys_flag::message::COMPRESSED | sys_flag::message::COMPRESSION_MASK;

@@ -19,7 +19,7 @@ use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
 use crate::core::Core;
 use crate::error::Result;
-use crate::queue_offsets::Source;
+use crate::queue_offsets::OffsetSource;
 
 /// Timeout of the offset lookups, which limits how long one broker can delay the start at the others.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,7 +100,7 @@ impl StartOffsets {
                 let by_time = Fallback::Time(now_ms() - CLOCK_MARGIN_MS);
                 let ends = queues
                     .iter()
-                    .map(|queue| core.max_offset(Source::Master, queue, SNAPSHOT_TIMEOUT));
+                    .map(|queue| core.max_offset(OffsetSource::Master, queue, SNAPSHOT_TIMEOUT));
                 join_all(ends)
                     .await
                     .into_iter()
@@ -247,7 +247,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .filter(|offset| *offset > 0)?;
             let after = core
                 .offset_at(
-                    Source::Master,
+                    OffsetSource::Master,
                     queue,
                     offsets.last_timestamp,
                     None,
@@ -258,7 +258,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
             Some(
                 after
                     <= core
-                        .min_offset(Source::Master, queue, OFFSET_TIMEOUT)
+                        .min_offset(OffsetSource::Master, queue, OFFSET_TIMEOUT)
                         .await
                         .ok()?,
             )

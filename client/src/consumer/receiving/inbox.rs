@@ -135,7 +135,7 @@ impl Inbox {
                 match core.routes.get(topic.name()) {
                     Some(route) if route.readable.is_empty() => {
                         topic.report_health(&Err(no_queue()));
-                        core.doubt_route(topic.name()).await;
+                        core.refresh_route_after_error(topic.name()).await;
                     }
                     Some(_) => {}
                     // A new route starts the next round at once.
@@ -365,7 +365,7 @@ impl Inbox {
         });
         stopping
             .run_until_cancelled(async {
-                tokio::join!(core.doubt_route(topic), sleep(ERROR_BACKOFF))
+                tokio::join!(core.refresh_route_after_error(topic), sleep(ERROR_BACKOFF))
             })
             .await;
         self.update(source, |entry| entry.activity = Activity::Idle);

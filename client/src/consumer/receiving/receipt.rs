@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::unsettled::UnsettledMessages;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MAX_INVISIBLE;
-use crate::effects::Effects;
+use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 use crate::timers::ms_text;
 
@@ -111,10 +111,10 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
-        let mut effects = Effects::of(&results);
+        let mut effects = SideEffects::of(&results);
         results
             .into_iter()
-            .try_for_each(|result| effects.check(result))
+            .try_for_each(|result| effects.track(result))
     }
 
     pub(super) async fn change(
@@ -200,14 +200,14 @@ impl Settler {
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
         let core = &self.membership.core;
         let started = Instant::now();
-        let mut effects = Effects::None;
+        let mut effects = SideEffects::None;
         loop {
             let attempt = async {
                 let addr = core.master(topic, broker_name).await?;
                 core.call(&addr, request.clone(), core.settings.request_timeout)
                     .await
             };
-            match effects.check(attempt.await) {
+            match effects.track(attempt.await) {
                 Ok(answer) if answer.ext.contains(STALE) => {
                     return Err(Error::StaleReceipt {
                         reason: answer.remark().to_owned(),
@@ -224,7 +224,10 @@ impl Settler {
                         && started.elapsed() < FAILOVER_TIMEOUT
                         && !self.drained.is_cancelled() =>
                 {
-                    tokio::join!(core.doubt_route(topic), tokio::time::sleep(RETRY_BACKOFF));
+                    tokio::join!(
+                        core.refresh_route_after_error(topic),
+                        tokio::time::sleep(RETRY_BACKOFF)
+                    );
                 }
                 Err(error) => return Err(error),
             }

@@ -120,7 +120,7 @@ impl MessageSource {
             .filter(|queue| queue.broker_name == *broker_name)
             .map(|queue| {
                 core.max_offset(
-                    queue_offsets::Source::Master,
+                    queue_offsets::OffsetSource::Master,
                     queue,
                     core.settings.request_timeout,
                 )
@@ -252,7 +252,7 @@ impl MessageSource {
             // and the first message was requested while there was room.
             let needs_room = sys_flag::message::is_compressed(record.sys_flag())
                 && !unpacked.messages.is_empty();
-            if !subscription.takes(record.tags()) {
+            if !subscription.matches_tag(record.tags()) {
                 unpacked.skipped.push(SkippedMessage::TagMismatch(receipt));
             } else if needs_room && budget.available() == 0 {
                 unpacked.skipped.push(SkippedMessage::OverBudget(receipt));

@@ -74,7 +74,7 @@ impl Taken {
 
     pub(super) async fn change(&self, change: VisibilityChange) -> Result<()> {
         self.settler
-            .change(&self.receipt, change, self.new_error())
+            .change(&self.receipt, change, self.error_to_report())
             .await
     }
 }

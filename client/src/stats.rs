@@ -1,4 +1,5 @@
-//! Snapshots of what a producer or a consumer has done since its start, for the application's own metrics.
+//! Producer and consumer stats for the application's metrics: the atomic counters, and their public snapshots, which
+//! the API calls *figures*.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,19 +8,20 @@ use std::time::Duration;
 
 use crate::error::Result;
 
-/// See [`Producer::figures`](crate::Producer::figures). All count messages, also those of batches.
+/// A producer's stats since its start, from [`Producer::snapshot`](crate::Producer::snapshot). Each message of a batch
+/// counts separately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerFigures {
-    /// Their sends have returned `Ok`.
+    /// Messages whose send has returned `Ok`.
     pub sent: u64,
-    /// Their sends have returned an error, after all attempts.
+    /// Messages whose send has returned an error, after all attempts.
     pub failed: u64,
-    /// Their sends have begun and not ended. A send that is dropped leaves this figure, and counts in no other.
+    /// Messages whose send is in progress. A cancelled send is subtracted here, and counts as neither sent nor failed.
     pub in_flight: u64,
 }
 
-/// See [`PushConsumer::figures`](crate::PushConsumer::figures).
+/// A consumer's stats since its start, from [`PushConsumer::snapshot`](crate::PushConsumer::snapshot).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerFigures {
@@ -36,22 +38,22 @@ pub struct ConsumerFigures {
     pub failed: u64,
     /// Calls of the handler that have ended.
     pub handler_calls: u64,
-    /// The time of these calls together.
+    /// The total duration of the handler calls.
     pub handler_time: Duration,
-    /// The time of the longest one.
+    /// The duration of the longest handler call.
     pub longest_handler: Duration,
 }
 
 /// Counts the sends of a producer.
 #[derive(Debug, Default)]
-pub(crate) struct Sends {
+pub(crate) struct SendCounters {
     sent: AtomicU64,
     failed: AtomicU64,
     in_flight: AtomicU64,
 }
 
-impl Sends {
-    pub(crate) fn figures(&self) -> ProducerFigures {
+impl SendCounters {
+    pub(crate) fn snapshot(&self) -> ProducerFigures {
         ProducerFigures {
             sent: self.sent.load(Relaxed),
             failed: self.failed.load(Relaxed),
@@ -59,69 +61,69 @@ impl Sends {
         }
     }
 
-    /// Counts a send of so many messages.
-    pub(crate) fn count<F>(&self, messages: usize, send: F) -> Counted<'_, F> {
-        Counted {
-            sends: self,
+    /// Wraps `send` so that its `messages` are counted as in flight, and then as sent or failed.
+    pub(crate) fn track_unpin<F>(&self, messages: usize, send: F) -> TrackedSend<'_, F> {
+        TrackedSend {
+            counters: self,
             messages: messages as u64,
             is_in_flight: false,
             send,
         }
     }
 
-    /// As [`Sends::count`], for a future that must be pinned.
-    pub(crate) async fn counted<T>(
+    /// As `track_unpin`, for a future that is not `Unpin`.
+    pub(crate) async fn track<T>(
         &self,
         messages: usize,
         send: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        self.count(messages, std::pin::pin!(send)).await
+        self.track_unpin(messages, std::pin::pin!(send)).await
     }
 }
 
-pub(crate) struct Counted<'s, F> {
-    sends: &'s Sends,
+pub(crate) struct TrackedSend<'s, F> {
+    counters: &'s SendCounters,
     messages: u64,
     is_in_flight: bool,
     send: F,
 }
 
-impl<F> Counted<'_, F> {
-    fn lands(&mut self) {
+impl<F> TrackedSend<'_, F> {
+    fn clear_in_flight(&mut self) {
         if std::mem::take(&mut self.is_in_flight) {
-            self.sends.in_flight.fetch_sub(self.messages, Relaxed);
+            self.counters.in_flight.fetch_sub(self.messages, Relaxed);
         }
     }
 }
 
-impl<T, F: Future<Output = Result<T>> + Unpin> Future for Counted<'_, F> {
+impl<T, F: Future<Output = Result<T>> + Unpin> Future for TrackedSend<'_, F> {
     type Output = Result<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<T>> {
         if !std::mem::replace(&mut self.is_in_flight, true) {
-            self.sends.in_flight.fetch_add(self.messages, Relaxed);
+            self.counters.in_flight.fetch_add(self.messages, Relaxed);
         }
         let result = ready!(Pin::new(&mut self.send).poll(cx));
-        let ended = if result.is_ok() {
-            &self.sends.sent
+        let counter = if result.is_ok() {
+            &self.counters.sent
         } else {
-            &self.sends.failed
+            &self.counters.failed
         };
-        ended.fetch_add(self.messages, Relaxed);
-        self.lands();
+        counter.fetch_add(self.messages, Relaxed);
+        self.clear_in_flight();
         Poll::Ready(result)
     }
 }
 
-impl<F> Drop for Counted<'_, F> {
+impl<F> Drop for TrackedSend<'_, F> {
     fn drop(&mut self) {
-        self.lands();
+        self.clear_in_flight();
     }
 }
 
 /// Counts the work of a consumer.
 #[derive(Debug, Default)]
-pub(crate) struct Totals {
+pub(crate) struct ConsumerCounters {
     pub(crate) received: AtomicU64,
     pub(crate) consumed: AtomicU64,
     pub(crate) failed: AtomicU64,
@@ -130,15 +132,15 @@ pub(crate) struct Totals {
     longest_nanos: AtomicU64,
 }
 
-impl Totals {
-    pub(crate) fn handler_took(&self, time: Duration) {
+impl ConsumerCounters {
+    pub(crate) fn record_handler_time(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.calls.fetch_add(1, Relaxed);
         self.nanos.fetch_add(nanos, Relaxed);
         self.longest_nanos.fetch_max(nanos, Relaxed);
     }
 
-    pub(crate) fn figures(&self, in_flight: u64, lag: Option<u64>) -> ConsumerFigures {
+    pub(crate) fn snapshot(&self, in_flight: u64, lag: Option<u64>) -> ConsumerFigures {
         ConsumerFigures {
             received: self.received.load(Relaxed),
             in_flight,

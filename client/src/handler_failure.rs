@@ -1,25 +1,26 @@
-//! Why a handler has failed on a message. The text travels with the retry and the dead letter.
+//! Records why a handler has failed on a message. The consumer attaches the text to the message's retry or dead letter.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// What the clones of a delivery share about the running call of a handler.
+/// The failure details of the current handler call, shared by all clones of a `Delivery`.
 #[derive(Debug, Default)]
-pub(crate) struct Failure(Mutex<Notes>);
+pub(crate) struct HandlerFailure(Mutex<FailureDetails>);
 
-// Programs pass deliveries to `catch_unwind`. A note is replaced whole, so a panic leaves none half written.
-impl std::panic::RefUnwindSafe for Failure {}
+// Programs pass deliveries to `catch_unwind`. Each field is replaced as a whole, so a panic cannot leave it
+// inconsistent.
+impl std::panic::RefUnwindSafe for HandlerFailure {}
 
 #[derive(Debug, Default)]
-struct Notes {
+struct FailureDetails {
     text: Option<String>,
-    /// Why the body could not be decoded. The error has a clone of this.
+    /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`.
     undecodable: Option<Arc<str>>,
 }
 
-impl Failure {
+impl HandlerFailure {
     pub(crate) fn text(&self) -> Option<String> {
         self.0.lock().text.clone()
     }
@@ -38,6 +39,6 @@ impl Failure {
     }
 
     pub(crate) fn clear(&self) {
-        *self.0.lock() = Notes::default();
+        *self.0.lock() = FailureDetails::default();
     }
 }

@@ -1,0 +1,53 @@
+//! Polls the name servers for masters that have disappeared from the routes of consumed topics. No request goes to such
+//! a master, so its return would otherwise be noticed only at the next periodic route refresh.
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::core::Core;
+
+/// How often the name servers are asked about a lost master.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the client is dropped. Each round makes one route request for each lost master, however many topics it
+/// had.
+pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
+    for round in 0_usize.. {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(core) = core.upgrade() else { return };
+        let lost = lost_masters(&core);
+        let polls = lost
+            .iter()
+            .map(|(broker, topics)| poll_master(&core, broker, topics, round));
+        join_all(polls).await;
+    }
+}
+
+/// By broker name: the consumed topics whose routes have lost its master.
+fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
+    let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for topic in core.consumed_topics() {
+        for broker in core.routes.lost_masters(&topic) {
+            lost.entry(broker).or_default().push(topic.clone());
+        }
+    }
+    lost
+}
+
+/// Refreshes the route of one of the master's topics, and those of the others if the master is back.
+async fn poll_master(core: &Core, broker: &str, topics: &[String], round: usize) {
+    // Rotate through the topics, because one of them may have been deleted at that broker.
+    let topic = &topics[round % topics.len()];
+    let route = core.refresh_route(topic, Duration::ZERO).await;
+    if route.is_ok_and(|route| route.has_master(broker)) {
+        let others: Vec<_> = topics
+            .iter()
+            .filter(|other| *other != topic)
+            .cloned()
+            .collect();
+        core.refresh_routes(&others, Duration::ZERO).await;
+    }
+}
