@@ -1,29 +1,31 @@
-//! Encrypts with a passphrase: scrypt makes the key for ChaCha20-Poly1305. `docs/internals/backup-format.md` has the format.
+//! Passphrase encryption for the users file of a backup: scrypt derives the key for ChaCha20-Poly1305.
+//! `docs/internals/backup-format.md` describes the format.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::failure::Failure;
 
-/// Stands for the algorithms and their costs, so that a file cannot choose how much memory its reader needs.
+/// Header of an encrypted file. It implies the algorithms and their cost parameters, so that a file cannot choose how
+/// much memory its reader needs.
 const FORMAT: &[u8] = b"mini-MQ encrypted 1\n";
 const SALT_LEN: usize = 32;
 const KEY_LEN: usize = 32;
-/// A guess takes 128 MiB.
+/// With these parameters, each key derivation (and so each guess of the passphrase) takes 128 MiB.
 const SCRYPT_LOG_N: u8 = 17;
 const SCRYPT_R: u32 = 8;
 const SCRYPT_P: u32 = 1;
-const MIN_CHARS: usize = 12;
+const MIN_PASSPHRASE_CHARS: usize = 12;
 
 pub(super) struct Passphrase(String);
 
 impl Passphrase {
-    /// A line end at the end does not count.
+    /// Strips trailing line breaks and checks the minimum length.
     pub(super) fn new(text: &str) -> Result<Self, Failure> {
         let text = text.trim_end_matches(['\r', '\n']);
-        if text.chars().count() < MIN_CHARS {
+        if text.chars().count() < MIN_PASSPHRASE_CHARS {
             return Err(Failure::Usage(format!(
-                "the passphrase must have at least {MIN_CHARS} characters"
+                "the passphrase must have at least {MIN_PASSPHRASE_CHARS} characters"
             )));
         }
         Ok(Self(text.to_owned()))
@@ -36,8 +38,8 @@ impl Passphrase {
         let mut salt = [0; SALT_LEN];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
         let mut bytes = plain.to_vec();
-        self.key(&salt)
-            .seal_in_place_append_tag(only_nonce(), Aad::from(label), &mut bytes)
+        self.derive_key(&salt)
+            .seal_in_place_append_tag(zero_nonce(), Aad::from(label), &mut bytes)
             .expect("the cipher takes 256 GiB");
         Ok([FORMAT, &salt, &bytes].concat())
     }
@@ -47,12 +49,12 @@ impl Passphrase {
         let (salt, rest) = encrypted.strip_prefix(FORMAT)?.split_first_chunk()?;
         let mut bytes = rest.to_vec();
         let plain = self
-            .key(salt)
-            .open_in_place(only_nonce(), Aad::from(label), &mut bytes);
+            .derive_key(salt)
+            .open_in_place(zero_nonce(), Aad::from(label), &mut bytes);
         Some(plain.ok()?.to_vec())
     }
 
-    fn key(&self, salt: &[u8; SALT_LEN]) -> LessSafeKey {
+    fn derive_key(&self, salt: &[u8; SALT_LEN]) -> LessSafeKey {
         let costs = scrypt::Params::new(SCRYPT_LOG_N, SCRYPT_R, SCRYPT_P, KEY_LEN)
             .expect("the costs are valid");
         let mut key = [0; KEY_LEN];
@@ -61,7 +63,7 @@ impl Passphrase {
     }
 }
 
-/// Each salt is new, so no key encrypts twice.
-fn only_nonce() -> Nonce {
+/// A constant nonce is safe: each encryption has a new salt, so no key encrypts twice.
+fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }

@@ -1,4 +1,5 @@
-//! The files of a backup in their place: what may be there, and what counts as damage.
+//! Reads and writes the files of a backup, in a local folder or in S3, and detects missing or corrupt files. A "run" is
+//! one execution of `mqadmin backup`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,35 +13,36 @@ use super::folder::{self, Lock};
 use super::{manifest, users};
 use crate::failure::Failure;
 
-/// What a file may have whose length the manifest does not tell. A manifest of that length lists 20 TiB.
+/// Accepted lengths of a file whose length the manifest does not record. A manifest of the maximum length lists 20 TiB
+/// of log.
 pub(super) const ANY_LENGTH: RangeInclusive<u64> = 0..=256 << 20;
 
-/// What runs make in a folder.
-const ENTRIES: [&str; 6] = [
+/// The top-level entries that `backup` creates in a folder.
+const EXPECTED_ENTRIES: [&str; 6] = [
     "log",
     "queues",
     users::FOLDER,
-    manifest::NAME,
-    manifest::PROGRESS,
-    folder::LOCK,
+    manifest::FILE_NAME,
+    manifest::PROGRESS_FILE,
+    folder::LOCK_FILE,
 ];
 
-pub(super) struct Files {
-    place: Place,
+pub(super) struct BackupStorage {
+    storage: Place,
     /// `None` in S3.
     folder: Option<PathBuf>,
 }
 
-impl fmt::Display for Files {
+impl fmt::Display for BackupStorage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.place.fmt(out)
+        self.storage.fmt(out)
     }
 }
 
-impl Files {
-    pub(super) async fn open(given: &str) -> Result<Self, Failure> {
-        let location = Location::parse(given).map_err(Failure::of_place)?;
-        let literal = Self::at(given);
+impl BackupStorage {
+    pub(super) async fn open(path_or_url: &str) -> Result<Self, Failure> {
+        let location = Location::parse(path_or_url).map_err(Failure::of_place)?;
+        let literal = Self::open_exact(path_or_url);
         // Earlier releases wrote to the percent-encoded path. Such a backup is used where it is.
         let Some(encoded) = location.percent_encoded() else {
             return literal;
@@ -50,7 +52,7 @@ impl Files {
         {
             return literal;
         }
-        let encoded = Self::at(&encoded)?;
+        let encoded = Self::open_exact(&encoded)?;
         if encoded.has_manifest().await? {
             Ok(encoded)
         } else {
@@ -58,16 +60,16 @@ impl Files {
         }
     }
 
-    fn at(given: &str) -> Result<Self, Failure> {
-        let is_folder = matches!(Location::parse(given), Ok(Location::Folder(_)));
+    fn open_exact(path_or_url: &str) -> Result<Self, Failure> {
+        let is_folder = matches!(Location::parse(path_or_url), Ok(Location::Folder(_)));
         Ok(Self {
-            place: Place::open_for(given, Purpose::Backup).map_err(Failure::of_place)?,
-            folder: is_folder.then(|| given.into()),
+            storage: Place::open_for(path_or_url, Purpose::Backup).map_err(Failure::of_place)?,
+            folder: is_folder.then(|| path_or_url.into()),
         })
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
-        match self.place.find(manifest::NAME, 0..=0).await {
+        match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, Found::Nothing)),
             // An account may be limited to one of the two paths.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
@@ -80,7 +82,7 @@ impl Files {
         let Some(folder) = &self.folder else {
             return Ok(());
         };
-        match folder::other_entry(folder, &ENTRIES)? {
+        match folder::find_unexpected_entry(folder, &EXPECTED_ENTRIES)? {
             Some(name) => Err(Failure::Refused(format!(
                 "{self} has no backup, but other files such as {name}: choose an empty folder"
             ))),
@@ -101,15 +103,16 @@ impl Files {
     }
 
     /// Makes [`Self::put_if`] atomic in a folder. In S3 it is so without a lock.
-    pub(super) fn lock(&self) -> Result<Option<Lock>, Failure> {
+    pub(super) fn lock_folder(&self) -> Result<Option<Lock>, Failure> {
         let Some(folder) = &self.folder else {
             return Ok(None);
         };
         let log = folder.join("log");
         minimq_archive::folder::create(&log)
             .map_err(|error| Failure::io(format!("cannot write {self}/log/"), error))?;
-        let lock = Lock::take(folder)
-            .map_err(|error| Failure::io(format!("cannot lock {self}/{}", folder::LOCK), error))?;
+        let lock = Lock::try_acquire(folder).map_err(|error| {
+            Failure::io(format!("cannot lock {self}/{}", folder::LOCK_FILE), error)
+        })?;
         if lock.is_none() {
             return Err(Failure::Refused(format!(
                 "another run is writing to {self}: try again when it has ended"
@@ -119,17 +122,18 @@ impl Files {
         Ok(lock)
     }
 
-    /// Reads a file if it has one of these lengths.
+    /// Looks a file up, and reads it if its length is within `lengths`.
     pub(super) async fn find(
         &self,
         name: &str,
         lengths: RangeInclusive<u64>,
     ) -> Result<Found, Failure> {
-        let found = self.place.find(name, lengths).await;
+        let found = self.storage.find(name, lengths).await;
         found.map_err(Failure::of_place)
     }
 
-    /// As [`Self::find`], for a file that is damaged if it has another length.
+    /// Like [`Self::find`], but a length outside of `lengths` is a corruption error. Returns `None` if the file is
+    /// missing.
     pub(super) async fn get(
         &self,
         name: &str,
@@ -141,37 +145,45 @@ impl Files {
             Found::OtherLength(length) => {
                 let nearest = length.clamp(*lengths.start(), *lengths.end());
                 let than = if length > nearest { "more" } else { "fewer" };
-                Err(self.damaged(name, &format!("has {length} bytes, {than} than {nearest}")))
+                Err(self
+                    .corruption_error(name, &format!("has {length} bytes, {than} than {nearest}")))
             }
         }
     }
 
-    /// A file that the manifest lists with this checksum.
-    pub(super) async fn get_sound(
+    /// Reads a file that the manifest lists. Fails if it is missing, or if its length or CRC-32 is wrong.
+    pub(super) async fn get_verified(
         &self,
         name: &str,
         lengths: RangeInclusive<u64>,
-        sum: u32,
+        checksum: u32,
     ) -> Result<Bytes, Failure> {
         match self.get(name, lengths).await? {
-            None => Err(self.damaged(name, "is missing")),
-            Some(stored) if crc32fast::hash(&stored.bytes) != sum => {
-                Err(self.damaged(name, "does not match its checksum"))
+            None => Err(self.corruption_error(name, "is missing")),
+            Some(stored) if crc32fast::hash(&stored.bytes) != checksum => {
+                Err(self.corruption_error(name, "does not match its checksum"))
             }
             Some(stored) => Ok(stored.bytes),
         }
     }
 
     /// Whether there is a file of this name and content.
-    pub(super) async fn has(&self, name: &str, bytes: &[u8]) -> Result<bool, Failure> {
+    pub(super) async fn has_content(&self, name: &str, bytes: &[u8]) -> Result<bool, Failure> {
         let length = bytes.len() as u64;
         let found = self.find(name, length..=length).await?;
         Ok(matches!(found, Found::Whole(stored) if stored.bytes == bytes))
     }
 
-    /// The length of each file in one of its folders, by its whole name.
-    pub(super) async fn lengths(&self, inner: &str) -> Result<BTreeMap<String, u64>, Failure> {
-        let objects = self.place.list(inner).await.map_err(Failure::of_place)?;
+    /// Lists the length of each file in `subfolder`, keyed by its path within the backup.
+    pub(super) async fn list_lengths(
+        &self,
+        subfolder: &str,
+    ) -> Result<BTreeMap<String, u64>, Failure> {
+        let objects = self
+            .storage
+            .list(subfolder)
+            .await
+            .map_err(Failure::of_place)?;
         Ok(objects
             .into_iter()
             .map(|object| (object.name, object.length))
@@ -180,33 +192,36 @@ impl Files {
 
     /// Returns when the file is durable.
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        self.place.put(name, bytes).await.map_err(Failure::of_place)
+        self.storage
+            .put(name, bytes)
+            .await
+            .map_err(Failure::of_place)
     }
 
-    /// Writes a file unless another run has written it since it was read as `before`, or was missing. Returns whether the file has
-    /// these bytes now.
+    /// Compare-and-swap: writes the file only if it is still `expected` (`None`: still missing). Returns whether the
+    /// file holds `bytes` afterwards.
     pub(super) async fn put_if(
         &self,
         name: &str,
         bytes: Bytes,
-        before: Option<&Stored>,
+        expected: Option<&Stored>,
     ) -> Result<bool, Failure> {
-        let written = self.place.put_if(name, bytes.clone(), before).await;
-        // If the answer to a write is lost, its repetition finds the condition broken.
-        Ok(written.map_err(Failure::of_place)? || self.has(name, &bytes).await?)
+        let written = self.storage.put_if(name, bytes.clone(), expected).await;
+        // If the answer to a successful write is lost, the retry fails its precondition. So compare the content too.
+        Ok(written.map_err(Failure::of_place)? || self.has_content(name, &bytes).await?)
     }
 
     /// Removes a file. In S3 it is emptied, so that a run needs no permission to delete.
     pub(super) async fn discard(&self, name: &str) -> Result<(), Failure> {
         match self.folder {
-            Some(_) => self.place.delete(name).await.map_err(Failure::of_place),
+            Some(_) => self.storage.delete(name).await.map_err(Failure::of_place),
             None => self.put(name, Bytes::new()).await,
         }
     }
 
-    pub(super) fn damaged(&self, name: &str, how: &str) -> Failure {
+    pub(super) fn corruption_error(&self, name: &str, problem: &str) -> Failure {
         Failure::Refused(format!(
-            "the backup is damaged: {self}/{name} {how}. Take that file from a copy, or use another backup"
+            "the backup is damaged: {self}/{name} {problem}. Take that file from a copy, or use another backup"
         ))
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps other runs and other files out of the folder of a backup or a restore.
+//! Guards the local folder of a backup or a restore: a lock against concurrent runs, and checks for unrelated files and
+//! for a shared file system.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -7,28 +8,29 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{Failure, cannot};
 
-pub(super) const LOCK: &str = "lock";
-const TEMPORARY: &str = ".tmp";
+pub(super) const LOCK_FILE: &str = "lock";
+const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// Keeps other runs out of a folder. The system ends it with its process, so a run that is killed blocks no other.
+/// Exclusive lock on a folder. The OS releases it when the process exits, so a killed run blocks no later one.
 pub(super) struct Lock {
     path: PathBuf,
     _file: File,
 }
 
 impl Lock {
-    /// `None` if another run has it.
-    pub(super) fn take(folder: &Path) -> io::Result<Option<Self>> {
+    /// Returns `None` if another run holds the lock.
+    pub(super) fn try_acquire(folder: &Path) -> io::Result<Option<Self>> {
         // A lock on the folder itself would not reach other machines over NFS.
-        let path = folder.join(LOCK);
+        let path = folder.join(LOCK_FILE);
         let file = File::create(&path)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => return Ok(None),
             locked => locked?,
         }
-        // A run that has just ended has removed this file, and a third one may hold a new file of that name.
+        // The previous holder may have unlinked the file after we opened it, and a third run may hold a new file of
+        // that name.
         let inode = file.metadata()?.ino();
-        if std::fs::metadata(&path).is_ok_and(|named| named.ino() == inode) {
+        if std::fs::metadata(&path).is_ok_and(|at_path| at_path.ino() == inode) {
             Ok(Some(Self { path, _file: file }))
         } else {
             Ok(None)
@@ -42,25 +44,32 @@ impl Drop for Lock {
     }
 }
 
-/// Frees the space of the parts that a killed run was writing. They do no other harm.
+/// Removes the temporary files that a killed run left behind. They only waste space, so errors are ignored.
 pub(super) fn remove_temporary_files(folder: &Path) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().ends_with(TEMPORARY) {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .ends_with(TEMPORARY_SUFFIX)
+        {
             let _ = std::fs::remove_file(entry.path());
         }
     }
 }
 
-/// The name that a file has, or will have when it is written.
+/// The name that a temporary file gets once it is complete. Other names are returned unchanged.
 fn final_name(name: &str) -> &str {
     match name.split_once('.') {
-        Some((stem, _)) if name.ends_with(TEMPORARY) => stem,
+        Some((stem, _)) if name.ends_with(TEMPORARY_SUFFIX) => stem,
         _ => name,
     }
 }
 
-/// The name of an entry of a folder beside those that are expected. A missing folder has none.
-pub(super) fn other_entry(folder: &Path, expected: &[&str]) -> Result<Option<String>, Failure> {
+/// The name of any entry of `folder` that is not in `expected`. A missing folder has none.
+pub(super) fn find_unexpected_entry(
+    folder: &Path,
+    expected: &[&str],
+) -> Result<Option<String>, Failure> {
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         entries => entries.map_err(cannot("read", folder.display()))?,
@@ -68,7 +77,7 @@ pub(super) fn other_entry(folder: &Path, expected: &[&str]) -> Result<Option<Str
     let mut names = entries
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
-    // The root of a new file system has that folder.
+    // The root of a new file system has `lost+found`.
     Ok(names.find(|name| name != "lost+found" && !expected.contains(&final_name(name))))
 }
 

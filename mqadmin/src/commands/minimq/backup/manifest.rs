@@ -1,4 +1,6 @@
-//! The list of what a backup holds. It is written last and replaced as a whole, so a run that breaks off changes nothing.
+//! The manifest of a backup. It lists the parts (copied ranges of the commit log, one file each) and the runs
+//! (completed executions of `mqadmin backup`). It is written last and replaced atomically, so an interrupted run
+//! changes nothing.
 
 use std::fmt::Write as _;
 use std::ops::{Range, RangeInclusive};
@@ -7,41 +9,41 @@ use minimq_archive::{Found, Stored};
 use minimq_protocol::CompressionType;
 use minimq_protocol::header::LONGEST_LOG_READ;
 
-use super::files::{ANY_LENGTH, Files};
+use super::files::{ANY_LENGTH, BackupStorage};
 use crate::failure::Failure;
 
-pub(super) const NAME: &str = "manifest";
-/// A manifest without runs: the parts that an unfinished run has stored.
-pub(super) const PROGRESS: &str = "progress";
+pub(super) const FILE_NAME: &str = "manifest";
+/// The file that lists the parts that an unfinished run has stored. Its format is that of a manifest without runs.
+pub(super) const PROGRESS_FILE: &str = "progress";
 const FORMAT: &str = "mini-MQ backup 1";
 /// The lengths that a store allows for the files of its log.
 const FILE_SIZES: RangeInclusive<i64> = 512..=i32::MAX as i64;
-/// No log gets so far, and sums of lower offsets cannot overflow.
-const HIGHEST_OFFSET: i64 = 1 << 61;
+/// No real log reaches this offset, and sums of lower offsets cannot overflow.
+const MAX_OFFSET: i64 = 1 << 61;
 const MAX_QUEUE_LIST_BYTES: usize = 1 << 30;
 
-/// Whether a store can have this range of a log.
-pub(super) fn is_log(file_size: i64, log: Range<i64>) -> bool {
+/// Whether a commit log with files of `file_size` bytes can span the offsets `log`.
+pub(super) fn is_valid_log_range(file_size: i64, log: Range<i64>) -> bool {
     FILE_SIZES.contains(&file_size)
         && (0..log.end).contains(&log.start)
         && log.start % file_size == 0
-        && log.end <= HIGHEST_OFFSET
+        && log.end <= MAX_OFFSET
 }
 
-/// A range of the log within one of its files.
+/// A range of commit log offsets within one commit log file, with the CRC-32 of its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) from: i64,
     pub(super) to: i64,
-    pub(super) sum: u32,
+    pub(super) checksum: u32,
 }
 
 impl Part {
-    pub(super) fn of(from: i64, bytes: &[u8]) -> Self {
+    pub(super) fn from_bytes(from: i64, bytes: &[u8]) -> Self {
         Self {
             from,
             to: from + bytes.len() as i64,
-            sum: crc32fast::hash(bytes),
+            checksum: crc32fast::hash(bytes),
         }
     }
 
@@ -59,31 +61,32 @@ impl Part {
     }
 }
 
-/// One run of `backup`: the range of the log that the broker had then.
+/// One run of `backup`. The broker's commit log spanned `first..end` at `time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) first: i64,
     pub(super) end: i64,
     pub(super) time: i64,
-    pub(super) queue_list_sum: u32,
+    pub(super) queue_list_checksum: u32,
 }
 
 impl Run {
     /// Runs with the same queue list share its file.
     pub(super) fn queue_list_name(&self) -> String {
-        format!("queues/{:020}-{}", self.first, self.queue_list_sum)
+        format!("queues/{:020}-{}", self.first, self.queue_list_checksum)
     }
 
-    pub(super) async fn queue_list(&self, place: &Files) -> Result<String, Failure> {
+    /// Reads, verifies and decompresses the broker's list of consume queues, as saved by this run.
+    pub(super) async fn read_queue_list(&self, storage: &BackupStorage) -> Result<String, Failure> {
         let name = self.queue_list_name();
-        let packed = place
-            .get_sound(&name, ANY_LENGTH, self.queue_list_sum)
+        let compressed = storage
+            .get_verified(&name, ANY_LENGTH, self.queue_list_checksum)
             .await?;
-        let plain = CompressionType::Zlib.decompress(&packed, MAX_QUEUE_LIST_BYTES);
+        let plain = CompressionType::Zlib.decompress(&compressed, MAX_QUEUE_LIST_BYTES);
         plain
             .ok()
             .and_then(|plain| String::from_utf8(plain).ok())
-            .ok_or_else(|| place.damaged(&name, "cannot be unpacked"))
+            .ok_or_else(|| storage.corruption_error(&name, "cannot be unpacked"))
     }
 }
 
@@ -91,7 +94,7 @@ impl Run {
 pub(super) struct Manifest {
     pub(super) broker: String,
     pub(super) file_size: i64,
-    /// Both ascend.
+    /// In ascending order of offset, as are `runs`.
     pub(super) parts: Vec<Part>,
     pub(super) runs: Vec<Run>,
 }
@@ -106,46 +109,52 @@ impl Manifest {
         }
     }
 
-    /// `None` if the place has no backup.
-    pub(super) async fn read(place: &Files) -> Result<Option<Self>, Failure> {
-        let stored = place.get(NAME, ANY_LENGTH).await?;
-        stored.map(|stored| Self::of(place, &stored)).transpose()
+    /// Returns `None` if the storage holds no backup.
+    pub(super) async fn read(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
+        let stored = storage.get(FILE_NAME, ANY_LENGTH).await?;
+        stored
+            .map(|stored| Self::from_stored(storage, &stored))
+            .transpose()
     }
 
-    /// The list only saves time, so one that is damaged counts as none.
-    pub(super) async fn read_progress(place: &Files) -> Result<Option<Self>, Failure> {
-        let Found::Whole(stored) = place.find(PROGRESS, ANY_LENGTH).await? else {
+    /// Reads the progress file of an interrupted run. It only saves time, so a corrupt file is treated as missing.
+    pub(super) async fn read_progress(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
+        let Found::Whole(stored) = storage.find(PROGRESS_FILE, ANY_LENGTH).await? else {
             return Ok(None);
         };
         let list = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
-        Ok(list.filter(Self::is_possible))
+        Ok(list.filter(Self::is_valid))
     }
 
-    /// Stores this manifest, unless the place no longer has `before`.
+    /// Stores this manifest. Fails if the stored one is no longer `expected`.
     pub(super) async fn replace(
         &self,
-        place: &Files,
-        before: Option<&Self>,
+        storage: &BackupStorage,
+        expected: Option<&Self>,
     ) -> Result<(), Failure> {
-        let text = self.text();
+        let text = self.to_text();
         if !ANY_LENGTH.contains(&(text.len() as u64)) {
             return Err(Failure::Refused(format!(
-                "the manifest of {place} is full. The backup is unchanged; begin a new one in another place"
+                "the manifest of {storage} is full. The backup is unchanged; begin a new one in another place"
             )));
         }
-        let stored = place.get(NAME, ANY_LENGTH).await?;
-        let present = stored.as_ref().map(|stored| Self::of(place, stored));
-        if present.transpose()?.as_ref() == before
-            && place.put_if(NAME, text.into(), stored.as_ref()).await?
+        let stored = storage.get(FILE_NAME, ANY_LENGTH).await?;
+        let present = stored
+            .as_ref()
+            .map(|stored| Self::from_stored(storage, stored));
+        if present.transpose()?.as_ref() == expected
+            && storage
+                .put_if(FILE_NAME, text.into(), stored.as_ref())
+                .await?
         {
             return Ok(());
         }
         Err(Failure::Refused(format!(
-            "another run has written to {place} meanwhile. The backup has that run, and not this one: run the command again"
+            "another run has written to {storage} meanwhile. The backup has that run, and not this one: run the command again"
         )))
     }
 
-    fn of(place: &Files, stored: &Stored) -> Result<Self, Failure> {
+    fn from_stored(storage: &BackupStorage, stored: &Stored) -> Result<Self, Failure> {
         let text = minimq_common::user_text::read(&stored.bytes).unwrap_or_default();
         if text
             .lines()
@@ -153,31 +162,31 @@ impl Manifest {
             .is_some_and(|first| first != FORMAT && first.starts_with(FORMAT.trim_end_matches('1')))
         {
             return Err(Failure::Refused(format!(
-                "{place} is a backup of a later release: use the mqadmin of that release"
+                "{storage} is a backup of a later release: use the mqadmin of that release"
             )));
         }
         match Self::parse(&text) {
-            None => Err(place.damaged(NAME, "does not match its checksum")),
-            Some(manifest) if manifest.runs.is_empty() || !manifest.is_possible() => {
-                Err(place.damaged(NAME, "has offsets or lengths that no log has"))
+            None => Err(storage.corruption_error(FILE_NAME, "does not match its checksum")),
+            Some(manifest) if manifest.runs.is_empty() || !manifest.is_valid() => {
+                Err(storage.corruption_error(FILE_NAME, "has offsets or lengths that no log has"))
             }
             Some(manifest) => Ok(manifest),
         }
     }
 
-    /// Whether runs can have written these numbers. All other methods rely on that.
-    pub(super) fn is_possible(&self) -> bool {
+    /// Whether the offsets and sizes are ones that `backup` can have written. All other methods rely on that.
+    pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
         let fits = |part: &Part| {
             (1..=LONGEST_LOG_READ.min(size - part.from % size)).contains(&(part.to - part.from))
         };
         FILE_SIZES.contains(&size)
             && self.parts.iter().all(fits)
-            && self.parts.is_sorted_by(|one, next| one.to <= next.from)
+            && self.parts.is_sorted_by(|part, next| part.to <= next.from)
             && self
                 .runs
                 .iter()
-                .all(|run| run.time >= 0 && is_log(size, run.first..run.end))
+                .all(|run| run.time >= 0 && is_valid_log_range(size, run.first..run.end))
             && self.runs.is_sorted_by_key(|run| run.end)
     }
 
@@ -187,7 +196,7 @@ impl Manifest {
         &rest[..rest.partition_point(|part| part.to <= log.end)]
     }
 
-    /// What these parts leave out of that range.
+    /// The ranges within `log` that no part covers.
     pub(super) fn gaps(&self, log: Range<i64>) -> Vec<Range<i64>> {
         let parts = self.parts_in(log.clone());
         let starts = std::iter::once(log.start).chain(parts.iter().map(|part| part.to));
@@ -201,22 +210,22 @@ impl Manifest {
         self.parts.sort_by_key(|part| part.from);
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let mut text = format!(
             "{FORMAT}\nbroker {}\nfile-size {}\n",
             self.broker, self.file_size
         );
-        for Part { from, to, sum } in &self.parts {
-            let _ = writeln!(text, "part {from} {to} {sum}");
+        for Part { from, to, checksum } in &self.parts {
+            let _ = writeln!(text, "part {from} {to} {checksum}");
         }
         for Run {
             first,
             end,
             time,
-            queue_list_sum,
+            queue_list_checksum,
         } in &self.runs
         {
-            let _ = writeln!(text, "run {first} {end} {time} {queue_list_sum}");
+            let _ = writeln!(text, "run {first} {end} {time} {queue_list_checksum}");
         }
         format!("{text}sum {}\n", crc32fast::hash(text.as_bytes()))
     }
@@ -235,20 +244,20 @@ impl Manifest {
                 ("part", &[from, to, sum]) => manifest.parts.push(Part {
                     from,
                     to,
-                    sum: sum as u32,
+                    checksum: sum as u32,
                 }),
                 ("run", &[first, end, time, sum]) => manifest.runs.push(Run {
                     first,
                     end,
                     time,
-                    queue_list_sum: sum as u32,
+                    queue_list_checksum: sum as u32,
                 }),
                 _ => {}
             }
         }
-        // Written again, it has the same lines only if each was understood and the checksum holds.
-        let is_whole = manifest.text().lines().eq(text.trim_end().lines());
-        is_whole.then_some(manifest)
+        // Serializing again gives the same lines only if each line was understood and the checksum matches.
+        let is_intact = manifest.to_text().lines().eq(text.trim_end().lines());
+        is_intact.then_some(manifest)
     }
 }
 
@@ -265,22 +274,22 @@ mod tests {
                 Part {
                     from: 0,
                     to: 1000,
-                    sum: u32::MAX,
+                    checksum: u32::MAX,
                 },
                 Part {
                     from: 1000,
                     to: 1017,
-                    sum: 7,
+                    checksum: 7,
                 },
             ],
             runs: vec![Run {
                 first: 0,
                 end: 1017,
                 time: 1_800_000_000_000,
-                queue_list_sum: 9,
+                queue_list_checksum: 9,
             }],
         };
-        let text = manifest.text();
+        let text = manifest.to_text();
         assert_eq!(Manifest::parse(&text.replace('\n', "\r\n")), Some(manifest));
         for at in 0..text.len() - 1 {
             let mut bytes = text.clone().into_bytes();

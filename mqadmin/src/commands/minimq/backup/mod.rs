@@ -1,4 +1,5 @@
-//! Backs a running broker up, and makes a store of the backup. `docs/internals/backup-format.md` describes its files.
+//! The commands `backup`, which copies a running broker's data, and `restore`, which builds a store from the copy.
+//! `docs/internals/backup-format.md` describes the files of a backup.
 
 mod encryption;
 mod files;
@@ -19,8 +20,8 @@ use crate::options::times::Moment;
 use crate::options::values::refuse_without;
 use crate::syntax::command::{CommandSpec, Run};
 
-/// So many parts are under way at once, which bounds the memory.
-const AT_ONCE: usize = 4;
+/// Maximum number of parts (ranges of the commit log) in transfer at once. This bounds memory use.
+const MAX_CONCURRENT_PARTS: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
 const MAX_PASSPHRASE_BYTES: u64 = 4096;
 
@@ -78,8 +79,8 @@ struct RestoreArgs {
     users: UsersArgs,
 }
 
-/// `None` if the users are to be left out.
-fn passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
+/// Reads the passphrase from its file or environment variable. Returns `None` without `--users`.
+fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
     if !args.users {
         refuse_without(
             args.passphrase_file.is_some(),
@@ -101,7 +102,7 @@ fn passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
     Passphrase::new(&text).map(Some)
 }
 
-fn bar(bytes: i64) -> ProgressBar {
+fn progress_bar(bytes: i64) -> ProgressBar {
     let bar = super::store_files::bar();
     bar.set_length(bytes as u64);
     bar

@@ -1,4 +1,5 @@
-//! Checks the records in the parts of a backup. A part may begin and end inside of a record.
+//! Finds corrupt records in commit log bytes while they are backed up or restored. The bytes arrive in chunks, which
+//! may begin and end inside a record.
 
 use std::ops::Range;
 
@@ -6,37 +7,37 @@ use minimq_protocol::message::PHYSICAL_OFFSET_AT;
 use minimq_store::internal::sound_len;
 use serde_json::{Value, json};
 
-/// So many bytes of a record say where it belongs.
-const PLACE_LEN: usize = PHYSICAL_OFFSET_AT + size_of::<i64>();
+/// Length of a record's header up to and including the field with its own commit log offset.
+const OFFSET_FIELD_END: usize = PHYSICAL_OFFSET_AT + size_of::<i64>();
 
 /// What is known about the first unchecked byte.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Position {
-    AtRecord,
-    /// It may be inside of a record that an earlier run has checked.
+    AtRecordStart,
+    /// The byte may be inside a record that an earlier backup run has checked.
     Unknown,
-    InDamage,
+    InCorruptRange,
 }
 
-/// Checks a range of the log, whose bytes come in their order.
-pub(super) struct RecordCheck {
+/// Checks a range of the commit log, whose bytes must be pushed in order.
+pub(super) struct RecordChecker {
     file_size: i64,
     unchecked: Range<i64>,
     position: Position,
     /// The first bytes of `unchecked`.
     pending: Vec<u8>,
-    damaged: Vec<Range<i64>>,
+    corrupt_ranges: Vec<Range<i64>>,
 }
 
-impl RecordCheck {
-    /// `range` must end with a record or a file.
+impl RecordChecker {
+    /// `range` must end at the end of a record or of a commit log file.
     pub(super) fn new(file_size: i64, range: Range<i64>, position: Position) -> Self {
         Self {
             file_size,
             unchecked: range,
             position,
             pending: Vec::new(),
-            damaged: Vec::new(),
+            corrupt_ranges: Vec::new(),
         }
     }
 
@@ -44,8 +45,8 @@ impl RecordCheck {
         self.unchecked.start
     }
 
-    pub(super) fn damaged(&self) -> &[Range<i64>] {
-        &self.damaged
+    pub(super) fn corrupt_ranges(&self) -> &[Range<i64>] {
+        &self.corrupt_ranges
     }
 
     /// Takes the next bytes, which lie in one file of the log.
@@ -53,43 +54,49 @@ impl RecordCheck {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(bytes);
         let mut done = 0;
-        while let len @ 1.. = self.judge(&pending[done..]) {
+        while let len @ 1.. = self.check_prefix(&pending[done..]) {
             done += len;
             self.unchecked.start += len as i64;
             if self.unchecked.start % self.file_size == 0 {
-                self.position = Position::AtRecord;
+                self.position = Position::AtRecordStart;
             }
         }
         pending.drain(..done);
         self.pending = pending;
     }
 
-    /// Returns how many of these first unchecked bytes it has judged. 0 if that takes more of them.
-    fn judge(&mut self, bytes: &[u8]) -> usize {
-        let at = self.unchecked.start;
-        if let len @ 1.. = sound_len(bytes, at, self.file_size) {
-            self.position = Position::AtRecord;
+    /// Classifies the start of `bytes`, the first unchecked bytes, as intact or corrupt. Returns how many bytes it has
+    /// consumed, or 0 if it needs more input.
+    fn check_prefix(&mut self, bytes: &[u8]) -> usize {
+        let offset = self.unchecked.start;
+        if let len @ 1.. = sound_len(bytes, offset, self.file_size) {
+            self.position = Position::AtRecordStart;
             return len;
         }
-        let room = (self.file_size - at % self.file_size).min(self.unchecked.end - at) as usize;
-        let is_complete = bytes.len() >= room;
-        let may_be_record = self.position == Position::AtRecord || states_offset(bytes, at);
+        let max_len =
+            (self.file_size - offset % self.file_size).min(self.unchecked.end - offset) as usize;
+        let is_complete = bytes.len() >= max_len;
+        let may_be_record =
+            self.position == Position::AtRecordStart || has_offset_field(bytes, offset);
         let stated_len = bytes
             .first_chunk()
             .map_or(0, |len| u32::from_be_bytes(*len) as usize);
-        let is_cut = may_be_record && (bytes.len() + 1..=room).contains(&stated_len);
-        if bytes.is_empty() || !is_complete && (is_cut || bytes.len() <= PLACE_LEN) {
+        let is_partial_record = may_be_record && (bytes.len() + 1..=max_len).contains(&stated_len);
+        if bytes.is_empty()
+            || !is_complete && (is_partial_record || bytes.len() <= OFFSET_FIELD_END)
+        {
             return 0;
         }
-        let searched = bytes.len() - if is_complete { 0 } else { PLACE_LEN };
-        let next = (1..searched).find(|&start| states_offset(&bytes[start..], at + start as i64));
+        let searched = bytes.len() - if is_complete { 0 } else { OFFSET_FIELD_END };
+        let next =
+            (1..searched).find(|&start| has_offset_field(&bytes[start..], offset + start as i64));
         let len = next.unwrap_or(searched);
-        let end = at + len as i64;
-        match (self.position, self.damaged.last_mut()) {
-            (Position::InDamage, Some(last)) => last.end = end,
+        let end = offset + len as i64;
+        match (self.position, self.corrupt_ranges.last_mut()) {
+            (Position::InCorruptRange, Some(last)) => last.end = end,
             _ if may_be_record => {
-                self.damaged.push(at..end);
-                self.position = Position::InDamage;
+                self.corrupt_ranges.push(offset..end);
+                self.position = Position::InCorruptRange;
             }
             _ => {}
         }
@@ -97,19 +104,22 @@ impl RecordCheck {
     }
 }
 
-/// Whether these bytes look like the record at this offset.
-fn states_offset(bytes: &[u8], at: i64) -> bool {
-    bytes.get(PHYSICAL_OFFSET_AT..PLACE_LEN) == Some(&at.to_be_bytes())
+/// Whether `bytes` start with a record header whose offset field equals `offset`.
+fn has_offset_field(bytes: &[u8], offset: i64) -> bool {
+    bytes.get(PHYSICAL_OFFSET_AT..OFFSET_FIELD_END) == Some(&offset.to_be_bytes())
 }
 
-pub(super) fn damage_json(damaged: &[Range<i64>]) -> Value {
-    let place = |range: &Range<i64>| json!({ "from": range.start, "to": range.end });
-    damaged.iter().map(place).collect()
+pub(super) fn corruption_json(corrupt_ranges: &[Range<i64>]) -> Value {
+    let range_json = |range: &Range<i64>| json!({ "from": range.start, "to": range.end });
+    corrupt_ranges.iter().map(range_json).collect()
 }
 
-pub(super) fn damage_warning(damaged: &[Range<i64>]) -> Option<String> {
-    let first = damaged.first()?.start;
-    let bytes: i64 = damaged.iter().map(|range| range.end - range.start).sum();
+pub(super) fn corruption_warning(corrupt_ranges: &[Range<i64>]) -> Option<String> {
+    let first = corrupt_ranges.first()?.start;
+    let bytes: i64 = corrupt_ranges
+        .iter()
+        .map(|range| range.end - range.start)
+        .sum();
     Some(format!(
         "{bytes} bytes of the broker's log were damaged when they were copied, the first at offset {first}. The backup lacks their \
          messages, and has all others"
@@ -130,13 +140,13 @@ mod tests {
     fn log() -> Vec<u8> {
         let mut log = vec![0; FILE + RECORD];
         let (host, hash) = ("10.0.0.1:1".parse().unwrap(), BodyHash::of(b"body"));
-        for at in [0, RECORD, 2 * RECORD, FILE] {
+        for offset in [0, RECORD, 2 * RECORD, FILE] {
             let fields = RecordFields {
                 topic: "T",
                 queue_id: 0,
                 flag: 0,
                 queue_offset: 0,
-                physical_offset: at as i64,
+                physical_offset: offset as i64,
                 sys_flag: 0,
                 born_timestamp: 0,
                 born_host: host,
@@ -149,7 +159,7 @@ mod tests {
                 properties: b"",
                 appended_properties: b"",
             };
-            let len = fields.encode_sealed_into(&mut log[at..], fields.seal_len(FILE), hash);
+            let len = fields.encode_sealed_into(&mut log[offset..], fields.seal_len(FILE), hash);
             assert_eq!(len, Ok(RECORD));
         }
         let mark = [50, MAGIC_BLANK].map(i32::to_be_bytes).concat();
@@ -157,25 +167,28 @@ mod tests {
         log
     }
 
-    fn damaged(log: &[u8], from: usize, position: Position, part: usize) -> Vec<Range<i64>> {
-        let mut check = RecordCheck::new(FILE as i64, from as i64..log.len() as i64, position);
+    fn corrupt_ranges(log: &[u8], from: usize, position: Position, part: usize) -> Vec<Range<i64>> {
+        let mut check = RecordChecker::new(FILE as i64, from as i64..log.len() as i64, position);
         for bytes in log[from..FILE].chunks(part).chain(log[FILE..].chunks(part)) {
             check.push(bytes);
         }
         assert_eq!(check.checked_end(), log.len() as i64);
-        check.damaged
+        check.corrupt_ranges
     }
 
     #[test]
     fn exactly_the_damaged_records_are_found_wherever_parts_end() {
-        let expected = [RECORD, FILE].map(|at| at as i64..(at + RECORD) as i64);
+        let expected = [RECORD, FILE].map(|offset| offset as i64..(offset + RECORD) as i64);
         for part in [1, 7, 40, RECORD, 200, FILE] {
-            assert_eq!(damaged(&log(), 0, Position::AtRecord, part), []);
+            assert_eq!(corrupt_ranges(&log(), 0, Position::AtRecordStart, part), []);
             for byte in 0..RECORD {
                 let mut log = log();
                 log[RECORD + byte] ^= 0x80;
                 log[FILE + byte] ^= 0x80;
-                assert_eq!(damaged(&log, 0, Position::AtRecord, part), expected);
+                assert_eq!(
+                    corrupt_ranges(&log, 0, Position::AtRecordStart, part),
+                    expected
+                );
             }
         }
     }
@@ -183,7 +196,7 @@ mod tests {
     #[test]
     fn a_check_can_begin_inside_of_a_record() {
         for from in 0..FILE {
-            assert_eq!(damaged(&log(), from, Position::Unknown, 50), []);
+            assert_eq!(corrupt_ranges(&log(), from, Position::Unknown, 50), []);
         }
     }
 }

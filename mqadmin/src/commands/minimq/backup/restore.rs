@@ -1,4 +1,6 @@
-//! The command `restore`.
+//! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time. A backup consists of
+//! parts (ranges of the commit log) copied by one or more runs of `backup`. The restored log reaches from the first
+//! offset of the run `base` to at most the end of the run `last`.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -11,20 +13,20 @@ use minimq_store::backup::{Restoring, UNFINISHED_LOG, catalogue_until};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use serde_json::json;
 
-use super::files::Files;
-use super::folder::other_entry;
+use super::files::BackupStorage;
+use super::folder::find_unexpected_entry;
 use super::manifest::{self, Manifest, Part, Run};
-use super::records::{Position, RecordCheck, damage_json, damage_warning};
+use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
 use super::users::{self, STORE_FOLDER, Users};
-use super::{AT_ONCE, RestoreArgs, bar, passphrase};
+use super::{MAX_CONCURRENT_PARTS, RestoreArgs, progress_bar, read_passphrase};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::Outcome;
 
-/// What a restore has made before it has finished.
-const UNFINISHED: [&str; 12] = [
+/// The entries that an interrupted restore may have left in the store's folder.
+const UNFINISHED_ENTRIES: [&str; 12] = [
     "checkpoint",
     "checkpoint.tmp",
     "abort",
@@ -39,68 +41,81 @@ const UNFINISHED: [&str; 12] = [
     UNFINISHED_LOG,
 ];
 
-fn failed(error: StoreError) -> Failure {
+fn store_failure(error: StoreError) -> Failure {
     Failure::Refused(error.to_string())
 }
 
-/// The run from whose first offset the log is restored, and the run that has its end.
+/// Selects `(base, last)`: the run at whose first offset the restored log starts, and the run that contains its end.
 fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
-    let Some(at) = until.and_then(|until| runs.iter().position(|run| run.time > until)) else {
+    let Some(first_later) = until.and_then(|until| runs.iter().position(|run| run.time > until))
+    else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // The later run may lack messages that the broker still had at that time.
-    let before = runs[..at]
+    // The first run after `until` may lack old messages that the broker still had at `until`, so start from the run
+    // before it.
+    let before = runs[..first_later]
         .last()
-        .filter(|before| before.end >= runs[at].first);
-    (*before.unwrap_or(&runs[at]), runs[at])
+        .filter(|before| before.end >= runs[first_later].first);
+    (*before.unwrap_or(&runs[first_later]), runs[first_later])
 }
 
 pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
-    let passphrase = passphrase(&args.users)?;
-    let (place, root, until) = (
-        Files::open(&args.backup).await?,
+    let passphrase = read_passphrase(&args.users)?;
+    let (storage, root, until) = (
+        BackupStorage::open(&args.backup).await?,
         Path::new(&args.dir),
         args.until.as_ref().map(|time| time.ms),
     );
-    let was_begun = root.join(UNFINISHED_LOG).is_dir();
-    if let Some(name) = other_entry(root, if was_begun { &UNFINISHED } else { &[] })? {
+    let was_interrupted = root.join(UNFINISHED_LOG).is_dir();
+    if let Some(name) = find_unexpected_entry(
+        root,
+        if was_interrupted {
+            &UNFINISHED_ENTRIES
+        } else {
+            &[]
+        },
+    )? {
         return Err(Failure::Refused(format!(
             "{} is not empty, it has {name}: restore into an empty or a new folder",
             root.display()
         )));
     }
-    let manifest = Manifest::read(&place).await?;
+    let manifest = Manifest::read(&storage).await?;
     let manifest = manifest.ok_or_else(|| {
         Failure::NotFound(format!(
-            "{place} is no backup: it has no file {}",
-            manifest::NAME
+            "{storage} is no backup: it has no file {}",
+            manifest::FILE_NAME
         ))
     })?;
     let (base, last) = runs_for(&manifest.runs, until);
     if let Some(gap) = manifest.gaps(base.first..last.end).first() {
         return Err(Failure::Refused(format!(
-            "the backup is damaged: {place}/{} lists no part at offset {}. Run `backup` again, which copies what is missing, or \
+            "the backup is damaged: {storage}/{} lists no part at offset {}. Run `backup` again, which copies what is missing, or \
              choose an earlier time with --until",
-            manifest::NAME,
+            manifest::FILE_NAME,
             gap.start
         )));
     }
     let users = match &passphrase {
-        Some(passphrase) => Some(Users::load(&place, &manifest, until, passphrase).await?),
+        Some(passphrase) => Some(Users::load(&storage, &manifest, until, passphrase).await?),
         None => None,
     };
     let mut end = last.end;
-    let mut check = RecordCheck::new(manifest.file_size, base.first..end, Position::AtRecord);
+    let mut checker =
+        RecordChecker::new(manifest.file_size, base.first..end, Position::AtRecordStart);
     if cx.dry_run {
-        queue_lists(&place, (base, last)).await?;
-        read_parts(&place, &manifest, (base, last), &mut check, |_, _| Ok(())).await?;
+        queue_lists(&storage, (base, last)).await?;
+        read_parts(&storage, &manifest, (base, last), &mut checker, |_, _| {
+            Ok(())
+        })
+        .await?;
     } else {
         remove_unfinished(root);
         let written = write_store(
-            &place,
+            &storage,
             &manifest,
             (base, last),
-            &mut check,
+            &mut checker,
             root,
             until,
             users.as_ref(),
@@ -112,11 +127,12 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
     );
-    let damaged = check.damaged();
-    let damaged = &damaged[..damaged.partition_point(|range| range.start < end)];
-    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some(), "damaged": damage_json(damaged) });
-    let about_users = describe_users(&place, &manifest, users.as_ref()).await;
-    let stale = users.filter(|users| users.time < time).map(|users| {
+    let corrupt_ranges = checker.corrupt_ranges();
+    let corrupt_ranges =
+        &corrupt_ranges[..corrupt_ranges.partition_point(|range| range.start < end)];
+    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some(), "damaged": corruption_json(corrupt_ranges) });
+    let about_users = describe_users(&storage, &manifest, users.as_ref()).await;
+    let stale_users_warning = users.filter(|users| users.time < time).map(|users| {
         format!(
             "changes of users after {} are undone: repeat deletions and changes of passwords",
             text::time(users.time)
@@ -132,18 +148,22 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         .line(format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."))
         .line("The first start reads the whole log.")
         .line(about_users)
-        .with_warnings(damage_warning(damaged))
-        .with_warnings(stale))
+        .with_warnings(corruption_warning(corrupt_ranges))
+        .with_warnings(stale_users_warning))
 }
 
-async fn describe_users(place: &Files, manifest: &Manifest, restored: Option<&Users>) -> String {
+async fn describe_users(
+    storage: &BackupStorage,
+    manifest: &Manifest,
+    restored: Option<&Users>,
+) -> String {
     if let Some(users) = restored {
         return format!(
             "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If you run mqbroker with an authConfigPath, move the file there.",
             text::time(users.time)
         );
     }
-    let remedy = match users::saved_time(place, manifest, None).await {
+    let remedy = match users::saved_time(storage, manifest, None).await {
         Ok(Some(_)) => "The backup has them: restore it with --users",
         Ok(None) => "The backup has none: if the broker had any, create them again",
         // A restore needs no permission to list.
@@ -152,32 +172,33 @@ async fn describe_users(place: &Files, manifest: &Manifest, restored: Option<&Us
     format!("This restore leaves out users and their policies. {remedy}.")
 }
 
-/// The log goes last, because it keeps brokers from opening the rest.
+/// Removes the files of an unfinished restore. The unfinished log is removed last, because its presence keeps brokers
+/// from opening the store.
 fn remove_unfinished(root: &Path) {
-    for path in UNFINISHED.map(|name| root.join(name)) {
+    for path in UNFINISHED_ENTRIES.map(|name| root.join(name)) {
         let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
     }
 }
 
 /// Returns the end of the log.
 async fn write_store(
-    place: &Files,
+    storage: &BackupStorage,
     manifest: &Manifest,
     (base, last): (Run, Run),
-    check: &mut RecordCheck,
+    checker: &mut RecordChecker,
     root: &Path,
     until: Option<i64>,
     users: Option<&Users>,
 ) -> Result<i64, Failure> {
-    let queue_lists = queue_lists(place, (base, last)).await?;
-    let mut store =
-        Restoring::begin(root, manifest.file_size, (base.first, last.end)).map_err(failed)?;
-    read_parts(place, manifest, (base, last), check, |from, bytes| {
+    let queue_lists = queue_lists(storage, (base, last)).await?;
+    let mut store = Restoring::begin(root, manifest.file_size, (base.first, last.end))
+        .map_err(store_failure)?;
+    read_parts(storage, manifest, (base, last), checker, |from, bytes| {
         store.write(from, bytes)
     })
     .await?;
     let end = match until.filter(|until| *until < last.time) {
-        Some(until) => end_at(root, &store, until, (base, last))?,
+        Some(until) => end_offset_at(root, &store, until, (base, last))?,
         None => last.end,
     };
     let queue_list =
@@ -185,44 +206,56 @@ async fn write_store(
     if let Some(users) = users {
         users.write_to_store(root)?;
     }
-    store.finish(end, &queue_list).map(|()| end).map_err(failed)
+    store
+        .finish(end, &queue_list)
+        .map(|()| end)
+        .map_err(store_failure)
 }
 
-/// Checks the parts of the log, and passes them on in their order.
+/// Reads and verifies the parts of the log, and passes each one's offset and bytes to `on_part`, in order.
 async fn read_parts(
-    place: &Files,
+    storage: &BackupStorage,
     manifest: &Manifest,
     (base, last): (Run, Run),
-    check: &mut RecordCheck,
-    mut take: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
+    checker: &mut RecordChecker,
+    mut on_part: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), Failure> {
     let read = async |part: &Part| {
         let lengths = part.length()..=part.length();
         (
             part.from,
-            place.get_sound(&part.name(), lengths, part.sum).await,
+            storage
+                .get_verified(&part.name(), lengths, part.checksum)
+                .await,
         )
     };
     let mut parts = stream::iter(manifest.parts_in(base.first..last.end))
         .map(read)
-        .buffered(AT_ONCE);
-    let bar = bar(last.end - base.first);
+        .buffered(MAX_CONCURRENT_PARTS);
+    let bar = progress_bar(last.end - base.first);
     while let Some((from, bytes)) = parts.next().await {
         let bytes = bytes?;
-        check.push(&bytes);
-        take(from, &bytes).map_err(failed)?;
+        checker.push(&bytes);
+        on_part(from, &bytes).map_err(store_failure)?;
         bar.inc(bytes.len() as u64);
     }
     bar.finish_and_clear();
     Ok(())
 }
 
-async fn queue_lists(place: &Files, (base, last): (Run, Run)) -> Result<[String; 2], Failure> {
-    Ok([base.queue_list(place).await?, last.queue_list(place).await?])
+async fn queue_lists(
+    storage: &BackupStorage,
+    (base, last): (Run, Run),
+) -> Result<[String; 2], Failure> {
+    Ok([
+        base.read_queue_list(storage).await?,
+        last.read_queue_list(storage).await?,
+    ])
 }
 
-/// The offset of the first record that was stored after a time.
-fn end_at(
+/// The offset of the first record that was stored after `until`. Fails if the log before it has no snapshot of the
+/// topics and groups.
+fn end_offset_at(
     root: &Path,
     store: &Restoring,
     until: i64,
@@ -232,17 +265,18 @@ fn end_at(
         commit_log_folders: vec![store.log_folder()],
         ..ReaderOptions::default()
     };
-    let (mut end, mut snapshot, bar) = (last.end, -1, bar(last.end - base.first));
-    let reader = StoreReader::open(root, &options).map_err(failed)?;
+    let (mut end, mut snapshot_offset, bar) = (last.end, -1, progress_bar(last.end - base.first));
+    let reader = StoreReader::open(root, &options).map_err(store_failure)?;
     let scanned = reader.for_each_record(
         |record| {
             if record.store_timestamp() > until {
                 end = record.physical_offset();
                 return ControlFlow::Break(());
             }
-            // Each record of the journal names the newest snapshot of the tables; see the store's README.
+            // Each record of the metadata journal holds the offset of the newest snapshot of the tables; see the
+            // store's README.
             if let (JOURNAL_TOPIC, [1, _, rest @ ..]) = (record.topic(), record.body()) {
-                snapshot = rest
+                snapshot_offset = rest
                     .first_chunk()
                     .map_or(-1, |offset| i64::from_be_bytes(*offset));
             }
@@ -251,8 +285,8 @@ fn end_at(
         &mut |progress| bar.set_position(progress.scanned),
     );
     bar.finish_and_clear();
-    scanned.map_err(failed)?;
-    match snapshot >= base.first {
+    scanned.map_err(store_failure)?;
+    match snapshot_offset >= base.first {
         true => Ok(end),
         false => Err(Failure::Refused(format!(
             "the backup does not have the topics and groups of {}: choose a later time, such as that of its run at {}",

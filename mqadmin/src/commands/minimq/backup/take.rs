@@ -1,7 +1,8 @@
-//! The command `backup`.
+//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log. The log is stored in parts, one file
+//! for each range of offsets, which a manifest lists. A "run" is one execution of the command.
 //!
-//! A run never changes a file of the log that is there, and counts only when it has replaced the manifest that it began with. So
-//! neither a run that breaks off nor two runs at once can damage a backup.
+//! A run never overwrites a stored part, and takes effect only when it replaces the manifest that it started from. So
+//! neither an interrupted run nor two concurrent runs can corrupt a backup.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,11 +16,11 @@ use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequ
 use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD};
 use serde_json::json;
 
-use super::files::Files;
+use super::files::BackupStorage;
 use super::manifest::{self, Manifest, Part, Run};
-use super::records::{Position, RecordCheck, damage_json, damage_warning};
+use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
 use super::users::Users;
-use super::{AT_ONCE, BackupArgs, bar, passphrase};
+use super::{BackupArgs, MAX_CONCURRENT_PARTS, progress_bar, read_passphrase};
 use crate::connection::context::Context;
 use crate::connection::target::broker_of_only_set;
 use crate::failure::Failure;
@@ -28,14 +29,15 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 /// The length of a part. Longer ones are no faster.
-const PART: i64 = LONGEST_LOG_READ / 2;
-/// A run notes its progress after this many parts. The list grows, so a long run notes it after each 256th of what it has copied.
-const NOTED_AFTER: usize = 16;
+const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
+/// A run saves its progress file after this many parts. That file grows, so a long run waits until the new parts are
+/// 1/256 of all that it lists.
+const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the files in `log`, by their names.
 type Listing = BTreeMap<String, u64>;
 
-async fn ask(cx: &Context, addr: &str, request: Command) -> Result<Command, Failure> {
+async fn send_request(cx: &Context, addr: &str, request: Command) -> Result<Command, Failure> {
     cx.admin
         .read_for_backup(addr, request)
         .await
@@ -51,38 +53,38 @@ fn is_listed(listing: &Listing, part: &Part) -> bool {
     listing.get(&part.name()) == Some(&part.length())
 }
 
-/// A range of the log that the place has now.
+/// A range of the log that is now in the backup.
 struct Copied {
     bytes: Bytes,
     parts: Vec<Part>,
-    /// How many bytes the place did not have.
-    new: i64,
+    /// How many of the bytes were not stored before.
+    new_bytes: i64,
 }
 
-/// A run under way.
+/// The state of one run.
 struct Copier<'a> {
     cx: &'a Context,
     addr: &'a str,
-    /// What the broker has told about its log.
-    now: BeginBackupResponse<'a>,
-    place: &'a Files,
-    /// What the place had when the run began.
+    /// The broker's description of its log at the start of the run.
+    log_info: BeginBackupResponse<'a>,
+    storage: &'a BackupStorage,
+    /// The part files that existed at the start of the run.
     listing: Listing,
 }
 
 impl Copier<'_> {
-    fn log(&self) -> Range<i64> {
-        self.now.first..self.now.end
+    fn log_range(&self) -> Range<i64> {
+        self.log_info.first..self.log_info.end
     }
 
     fn empty_manifest(&self) -> Manifest {
-        Manifest::empty(self.now.broker_name, self.now.file_size)
+        Manifest::empty(self.log_info.broker_name, self.log_info.file_size)
     }
 
     async fn read_log(&self, range: Range<i64>) -> Result<Bytes, Failure> {
         let (offset, length) = (range.start, range.end - range.start);
         let request = Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length });
-        let bytes = ask(self.cx, self.addr, request).await?.body;
+        let bytes = send_request(self.cx, self.addr, request).await?.body;
         if bytes.len() as i64 != length {
             return Err(Failure::Refused(format!(
                 "{} has sent {} bytes of its log in place of {length}",
@@ -93,31 +95,33 @@ impl Copier<'_> {
         Ok(bytes)
     }
 
-    /// Why the parts of a manifest are not of the broker's log, if they are not. New parts would not fit them.
-    async fn misfit(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
-        let now = &self.now;
-        if manifest.broker != now.broker_name {
+    /// Returns a reason if the parts in `manifest` do not come from the broker's current log, so that new parts cannot
+    /// continue them.
+    async fn find_mismatch(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
+        let log_info = &self.log_info;
+        if manifest.broker != log_info.broker_name {
             return Ok(Some(format!(
                 "it is one of {}, not of {}",
-                manifest.broker, now.broker_name
+                manifest.broker, log_info.broker_name
             )));
         }
-        if manifest.file_size != now.file_size {
+        if manifest.file_size != log_info.file_size {
             return Ok(Some(
                 "the files of the log have another size now".to_owned(),
             ));
         }
-        if let Some(last) = manifest.parts.last().filter(|last| last.to > now.end) {
+        if let Some(last) = manifest.parts.last().filter(|last| last.to > log_info.end) {
             return Ok(Some(format!(
                 "it goes up to offset {}, and the broker's log only to {}. The broker may be a slave that lags, or may have lost messages",
-                last.to, now.end
+                last.to, log_info.end
             )));
         }
-        // Logs that part never meet again, so the ends before the gaps tell. One part may be too short for that, or only padding.
-        let parts = manifest.parts_in(self.log());
-        let stretches = parts.chunk_by(|one, next| one.to == next.from);
+        // Logs that have diverged never match again, so it is enough to compare the end of each contiguous stretch.
+        // Compare two parts, since one may be too short or only padding.
+        let parts = manifest.parts_in(self.log_range());
+        let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
-            if Part::of(part.from, &self.read_log(part.from..part.to).await?) != *part {
+            if Part::from_bytes(part.from, &self.read_log(part.from..part.to).await?) != *part {
                 return Ok(Some(
                     "the broker's log differs from it, as it does after a restore or the loss of messages".to_owned(),
                 ));
@@ -126,27 +130,33 @@ impl Copier<'_> {
         Ok(None)
     }
 
-    /// The parts that a run has noted before it broke off, as far as they fill gaps of the manifest.
-    async fn resumed(&self, manifest: &Manifest, noted: Manifest) -> Result<Vec<Part>, Failure> {
-        let gaps = manifest.gaps(self.log());
-        let in_gaps = gaps.into_iter().flat_map(|gap| noted.parts_in(gap));
+    /// The parts in an interrupted run's progress file that are still stored and fill gaps of the manifest.
+    async fn resumable_parts(
+        &self,
+        manifest: &Manifest,
+        saved_progress: Manifest,
+    ) -> Result<Vec<Part>, Failure> {
+        let gaps = manifest.gaps(self.log_range());
+        let in_gaps = gaps
+            .into_iter()
+            .flat_map(|gap| saved_progress.parts_in(gap));
         let parts = in_gaps.filter(|part| is_listed(&self.listing, part));
         let parts: Vec<Part> = parts.copied().collect();
-        if parts.is_empty() || self.misfit(&noted).await?.is_some() {
+        if parts.is_empty() || self.find_mismatch(&saved_progress).await?.is_some() {
             return Ok(Vec::new());
         }
         Ok(parts)
     }
 
     /// The ranges of the parts that a manifest lacks.
-    fn missing(&self, manifest: &Manifest) -> Vec<Range<i64>> {
+    fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
-        for gap in manifest.gaps(self.log()) {
+        for gap in manifest.gaps(self.log_range()) {
             let mut from = gap.start;
             while from < gap.end {
-                let file_end = from - from % self.now.file_size + self.now.file_size;
-                let limit = (from + PART).min(file_end).min(gap.end);
-                // The last part of a run that broke off is shorter, and can still be used.
+                let file_end = from - from % self.log_info.file_size + self.log_info.file_size;
+                let limit = (from + PART_BYTES).min(file_end).min(gap.end);
+                // The last part of an interrupted run is shorter, and can still be used.
                 let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
                 let mut stored = self.listing.range(names).rev();
                 let to = stored.find_map(|(name, length)| {
@@ -165,54 +175,61 @@ impl Copier<'_> {
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
         let bytes = self.read_log(range.clone()).await?;
         let mut rest = bytes.clone();
-        let (mut parts, mut new) = (Vec::new(), 0);
+        let (mut parts, mut new_bytes) = (Vec::new(), 0);
         let mut length = rest.len();
         while !rest.is_empty() {
             let bytes = rest.slice(..length);
-            let part = Part::of(range.end - rest.len() as i64, &bytes);
+            let part = Part::from_bytes(range.end - rest.len() as i64, &bytes);
             let name = part.name();
             let was_there = self.listing.contains_key(&name);
             let is_stored = if was_there {
-                self.place.has(&name, &bytes).await?
+                self.storage.has_content(&name, &bytes).await?
             } else {
-                self.place.put_if(&name, bytes, None).await?
+                self.storage.put_if(&name, bytes, None).await?
             };
             if is_stored {
                 parts.push(part);
-                new += if was_there { 0 } else { length as i64 };
+                new_bytes += if was_there { 0 } else { length as i64 };
                 rest.advance(length);
                 length = rest.len();
             } else if length > 1 {
-                // That file is of another log, and another run may be about to list it. A shorter part has another name.
+                // The existing file comes from a different log, and a concurrent run may be about to list it. A shorter
+                // part gets a different file name.
                 length /= 2;
             } else {
-                return Err(self.place.damaged(&name, "differs from the broker's log"));
+                return Err(self
+                    .storage
+                    .corruption_error(&name, "differs from the broker's log"));
             }
         }
-        Ok(Copied { bytes, parts, new })
+        Ok(Copied {
+            bytes,
+            parts,
+            new_bytes,
+        })
     }
 
-    /// Copies these ranges and adds their parts to `progress`. Returns how many bytes the place did not have.
+    /// Copies these ranges and adds their parts to `progress`. Returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
         runs: &[Run],
         progress: &mut Progress,
     ) -> Result<i64, Failure> {
-        let bar = bar(ranges.iter().map(|range| range.end - range.start).sum());
+        let bar = progress_bar(ranges.iter().map(|range| range.end - range.start).sum());
         let copied = async {
             let mut copied = 0;
-            for gap in ranges.chunk_by(|one, next| one.end == next.start) {
+            for gap in ranges.chunk_by(|previous, next| previous.end == next.start) {
                 let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
                 let is_at_record =
-                    from % self.now.file_size == 0 || runs.iter().any(|run| run.end == from);
+                    from % self.log_info.file_size == 0 || runs.iter().any(|run| run.end == from);
                 let position = if is_at_record {
-                    Position::AtRecord
+                    Position::AtRecordStart
                 } else {
                     Position::Unknown
                 };
-                let check = RecordCheck::new(self.now.file_size, from..to, position);
-                copied += self.copy_gap(gap, check, progress, &bar).await?;
+                let checker = RecordChecker::new(self.log_info.file_size, from..to, position);
+                copied += self.copy_gap(gap, checker, progress, &bar).await?;
             }
             Ok(copied)
         };
@@ -221,53 +238,63 @@ impl Copier<'_> {
         copied
     }
 
-    /// The same for ranges that follow each other. A part counts only when all records that begin in it are checked.
+    /// Copies contiguous ranges, and returns the number of newly stored bytes. A part is added to `progress` only when
+    /// all records that begin in it are checked.
     async fn copy_gap(
         &self,
         ranges: &[Range<i64>],
-        mut check: RecordCheck,
+        mut checker: RecordChecker,
         progress: &mut Progress,
         bar: &ProgressBar,
     ) -> Result<i64, Failure> {
         let mut copies = stream::iter(ranges.to_vec())
             .map(|range| self.copy(range))
-            .buffered(AT_ONCE);
-        let (mut copied, mut unnoted) = (0, 0);
+            .buffered(MAX_CONCURRENT_PARTS);
+        let (mut copied, mut unsaved_parts) = (0, 0);
         let mut unchecked = Vec::new();
-        while let Some(Copied { bytes, parts, new }) = copies.try_next().await? {
+        while let Some(Copied {
+            bytes,
+            parts,
+            new_bytes,
+        }) = copies.try_next().await?
+        {
             bar.inc(bytes.len() as u64);
-            copied += new;
-            let known = check.damaged().len();
-            check.push(&bytes);
-            self.require_given_up(&check.damaged()[known..]).await?;
+            copied += new_bytes;
+            let corrupt_before = checker.corrupt_ranges().len();
+            checker.push(&bytes);
+            self.require_unrepairable(&checker.corrupt_ranges()[corrupt_before..])
+                .await?;
             unchecked.extend(parts);
             let parts =
-                Vec::from_iter(unchecked.extract_if(.., |part| part.to <= check.checked_end()));
-            unnoted += parts.len();
+                Vec::from_iter(unchecked.extract_if(.., |part| part.to <= checker.checked_end()));
+            unsaved_parts += parts.len();
             progress.list.add(&parts);
-            if unnoted >= NOTED_AFTER.max(progress.list.parts.len() / 256) {
-                let text = progress.list.text().into();
-                self.place.put(manifest::PROGRESS, text).await?;
-                (progress.is_noted, unnoted) = (true, 0);
+            if unsaved_parts >= PARTS_PER_PROGRESS_SAVE.max(progress.list.parts.len() / 256) {
+                let text = progress.list.to_text().into();
+                self.storage.put(manifest::PROGRESS_FILE, text).await?;
+                (progress.is_saved, unsaved_parts) = (true, 0);
             }
         }
-        progress.damaged.extend_from_slice(check.damaged());
+        progress
+            .corrupt_ranges
+            .extend_from_slice(checker.corrupt_ranges());
         Ok(copied)
     }
 
-    /// Refuses damage that the broker may still repair, since no later run would copy that part again.
-    async fn require_given_up(&self, damaged: &[Range<i64>]) -> Result<(), Failure> {
-        if damaged.is_empty() {
+    /// Fails unless the broker has given up on repairing each of these ranges, since no later run would copy a repaired
+    /// part again. The first other range is reported to the broker for repair.
+    async fn require_unrepairable(&self, corrupt_ranges: &[Range<i64>]) -> Result<(), Failure> {
+        if corrupt_ranges.is_empty() {
             return Ok(());
         }
         let holes = self.cx.admin.damaged_records(self.addr).await?.records;
         let is_new = |at: &i64| !holes.iter().any(|hole| (hole.from..hole.to).contains(at));
-        let Some(offset) = damaged.iter().map(|range| range.start).find(is_new) else {
+        let Some(offset) = corrupt_ranges.iter().map(|range| range.start).find(is_new) else {
             return Ok(());
         };
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        ask(self.cx, self.addr, request.with_ext(DAMAGED_FIELD, "true")).await?;
+        send_request(self.cx, self.addr, request.with_ext(DAMAGED_FIELD, "true")).await?;
         Err(Failure::Refused(format!(
             "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
              else to give it up: run the command again in a few seconds, or back up another member of the set",
@@ -275,48 +302,53 @@ impl Copier<'_> {
         )))
     }
 
-    /// Refuses a manifest with a part whose file is lost, because a restore of this run would fail. Only a restore reads the parts.
+    /// Fails if the file of a part is missing or has the wrong length, because a restore of this run would fail. The
+    /// contents are only verified by a restore.
     fn check_files(&self, manifest: &Manifest, listing: &Listing) -> Result<(), Failure> {
-        let parts = manifest.parts_in(self.log());
+        let parts = manifest.parts_in(self.log_range());
         match parts.iter().find(|part| !is_listed(listing, part)) {
-            Some(lost) => Err(self.place.damaged(&lost.name(), "is missing or cut")),
+            Some(lost) => Err(self
+                .storage
+                .corruption_error(&lost.name(), "is missing or cut")),
             None => Ok(()),
         }
     }
 
-    /// Adds this run to the manifest, and stores that in place of `known` if a restore would accept it.
+    /// Adds this run to `manifest` and, if a restore would accept the result, stores it in place of
+    /// `previous_manifest`.
     async fn finish(
         &self,
         mut manifest: Manifest,
-        known: Option<&Manifest>,
+        previous_manifest: Option<&Manifest>,
         queue_list: Bytes,
     ) -> Result<(), Failure> {
         let run = Run {
-            first: self.now.first,
-            end: self.now.end,
-            time: self.now.time,
-            queue_list_sum: crc32fast::hash(&queue_list),
+            first: self.log_info.first,
+            end: self.log_info.end,
+            time: self.log_info.time,
+            queue_list_checksum: crc32fast::hash(&queue_list),
         };
-        self.place.put(&run.queue_list_name(), queue_list).await?;
+        self.storage.put(&run.queue_list_name(), queue_list).await?;
         manifest.runs.push(run);
-        if !manifest.is_possible() || !manifest.gaps(self.log()).is_empty() {
+        if !manifest.is_valid() || !manifest.gaps(self.log_range()).is_empty() {
             return Err(Failure::Refused(format!(
                 "the log of {} does not fit the runs in {}. The backup is unchanged; begin a new one in another place",
-                self.addr, self.place
+                self.addr, self.storage
             )));
         }
-        // A rule of the bucket, or a person, may have deleted files during a long run.
-        self.check_files(&manifest, &self.place.lengths("log").await?)?;
-        run.queue_list(self.place).await?;
-        manifest.replace(self.place, known).await
+        // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
+        self.check_files(&manifest, &self.storage.list_lengths("log").await?)?;
+        run.read_queue_list(self.storage).await?;
+        manifest.replace(self.storage, previous_manifest).await
     }
 
-    /// Lets the broker's metrics show this run. An older broker takes the request for a read of one byte.
+    /// Notifies the broker of the completed backup, for its metrics. An older broker treats the request as a read of
+    /// one byte.
     async fn report_success(&self) -> Result<(), String> {
-        let offset = self.now.end - 1;
+        let offset = self.log_info.end - 1;
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        let answer = ask(
+        let answer = send_request(
             self.cx,
             self.addr,
             request.with_ext(BACKED_UP_FIELD, "true"),
@@ -334,70 +366,80 @@ impl Copier<'_> {
 /// The parts that no manifest lists yet.
 struct Progress {
     list: Manifest,
-    /// Whether the place has such a list.
-    is_noted: bool,
-    /// What this run has copied although it is damaged.
-    damaged: Vec<Range<i64>>,
+    /// Whether the storage has a progress file.
+    is_saved: bool,
+    /// Corrupt ranges of the log that this run has copied as they are.
+    corrupt_ranges: Vec<Range<i64>>,
 }
 
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
-    let passphrase = passphrase(&args.users)?;
-    let place = Files::open(&args.backup).await?;
+    let passphrase = read_passphrase(&args.users)?;
+    let storage = BackupStorage::open(&args.backup).await?;
     if let Some(data) = &args.apart_from {
-        place.check_apart_from(data)?;
+        storage.check_apart_from(data)?;
     }
     let addr = match &args.broker {
         Some(broker) => cx.broker_addr(broker).await?,
         None => broker_of_only_set(cx).await?,
     };
-    let known = Manifest::read(&place).await?;
-    if known.is_none() {
-        place.check_unused()?;
+    let previous_manifest = Manifest::read(&storage).await?;
+    if previous_manifest.is_none() {
+        storage.check_unused()?;
     }
-    let answer = ask(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
-    let now = answer
+    let answer = send_request(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
+    let log_info = answer
         .header()
         .ok()
-        .filter(|now: &BeginBackupResponse<'_>| manifest::is_log(now.file_size, now.first..now.end))
+        .filter(|log_info: &BeginBackupResponse<'_>| {
+            manifest::is_valid_log_range(log_info.file_size, log_info.first..log_info.end)
+        })
         .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
     let users = match &passphrase {
-        Some(_) => Some(Users::fetch(cx, &addr, now.time).await?),
+        Some(_) => Some(Users::fetch(cx, &addr, log_info.time).await?),
         None => None,
     };
-    let _lock = if cx.dry_run { None } else { place.lock()? };
+    let _lock = if cx.dry_run {
+        None
+    } else {
+        storage.lock_folder()?
+    };
     let copier = Copier {
         cx,
         addr: &addr,
-        now,
-        place: &place,
-        listing: place.lengths("log").await?,
+        log_info,
+        storage: &storage,
+        listing: storage.list_lengths("log").await?,
     };
-    let mut manifest = known.clone().unwrap_or_else(|| copier.empty_manifest());
-    if let Some(why) = copier.misfit(&manifest).await? {
+    let mut manifest = previous_manifest
+        .clone()
+        .unwrap_or_else(|| copier.empty_manifest());
+    if let Some(why) = copier.find_mismatch(&manifest).await? {
         return Err(Failure::Refused(format!(
             "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
         )));
     }
     copier.check_files(&manifest, &copier.listing)?;
-    let now = &copier.now;
-    let missed = manifest
+    let log_info = &copier.log_info;
+    let missed_bytes = manifest
         .runs
         .last()
-        .map_or(0, |last| (now.first - last.end).max(0));
+        .map_or(0, |last| (log_info.first - last.end).max(0));
 
-    let noted = Manifest::read_progress(&place).await?;
+    let saved_progress = Manifest::read_progress(&storage).await?;
     let mut progress = Progress {
         list: copier.empty_manifest(),
-        is_noted: noted.is_some(),
-        damaged: Vec::new(),
+        is_saved: saved_progress.is_some(),
+        corrupt_ranges: Vec::new(),
     };
-    if let Some(noted) = noted {
-        progress.list.add(&copier.resumed(&manifest, noted).await?);
+    if let Some(saved_progress) = saved_progress {
+        progress
+            .list
+            .add(&copier.resumable_parts(&manifest, saved_progress).await?);
     }
     let mut stored = manifest.clone();
     stored.add(&progress.list.parts);
-    let missing = copier.missing(&stored);
-    let mut unreported = None;
+    let missing = copier.missing_ranges(&stored);
+    let mut report_error = None;
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
@@ -409,38 +451,42 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
             .await?;
         manifest.add(&progress.list.parts);
         if let (Some(users), Some(passphrase)) = (&users, &passphrase) {
-            users.save(&place, now.broker_name, passphrase).await?;
+            users
+                .save(&storage, log_info.broker_name, passphrase)
+                .await?;
         }
         let queue_list = answer.body.clone();
-        copier.finish(manifest, known.as_ref(), queue_list).await?;
-        if progress.is_noted {
-            // The run is complete without this. A list that stays fills no gap, and is ignored.
-            let _ = place.discard(manifest::PROGRESS).await;
+        copier
+            .finish(manifest, previous_manifest.as_ref(), queue_list)
+            .await?;
+        if progress.is_saved {
+            // Errors do not matter: a leftover progress file fills no gap, so later runs ignore it.
+            let _ = storage.discard(manifest::PROGRESS_FILE).await;
         }
-        unreported = copier.report_success().await.err();
+        report_error = copier.report_success().await.err();
         copied
     };
-    let (broker, size) = (now.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed, "users": users.is_some(), "damaged": damage_json(&progress.damaged) });
+    let (broker, size) = (log_info.broker_name, text::size(copied as u64));
+    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": users.is_some(), "damaged": corruption_json(&progress.corrupt_ranges) });
     let report = Report::new(json)
-        .with_warnings(damage_warning(&progress.damaged))
-        .with_warnings(unreported);
+        .with_warnings(corruption_warning(&progress.corrupt_ranges))
+        .with_warnings(report_error);
     let report = report.line(if cx.dry_run {
-        format!("{size} of {broker} would be copied to {place}")
+        format!("{size} of {broker} would be copied to {storage}")
     } else {
-        let time = text::time(now.time);
-        format!("{place} has {broker} as it was at {time}; {size} were new")
+        let time = text::time(log_info.time);
+        format!("{storage} has {broker} as it was at {time}; {size} were new")
     });
     let report = report.line(if users.is_some() {
         "The users and their policies are included, encrypted. A restore needs the same passphrase"
     } else {
         "This run leaves out users and their policies. If the broker has any, add --users"
     });
-    if missed == 0 {
+    if missed_bytes == 0 {
         return Ok(report);
     }
     Ok(report.line(format!(
         "The broker has deleted {} of its log that no run had copied. Run the backup more often than fileReservedTime",
-        text::size(missed as u64)
+        text::size(missed_bytes as u64)
     )))
 }

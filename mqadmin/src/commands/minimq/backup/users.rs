@@ -1,4 +1,5 @@
-//! The users and policies in a backup. The manifest does not list their files, so earlier releases can still read it.
+//! Saves and restores a broker's users and policies: one encrypted file for each run of `backup --users`. The backup's
+//! manifest does not list these files, so earlier releases can still read the manifest.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
 use super::encryption::Passphrase;
-use super::files::{ANY_LENGTH, Files};
+use super::files::{ANY_LENGTH, BackupStorage};
 use super::manifest::Manifest;
 use crate::connection::context::Context;
 use crate::failure::{Failure, cannot};
@@ -21,29 +22,30 @@ pub(super) const STORE_FOLDER: &str = "config";
 
 /// The content of a broker's `users.json`.
 pub(super) struct Users {
-    /// The time of their run.
+    /// The time of the backup run that fetched them.
     pub(super) time: i64,
     json: Bytes,
 }
 
-fn name_of(time: i64) -> String {
+fn file_name(time: i64) -> String {
     format!("{FOLDER}/{time:020}")
 }
 
-/// Keeps the file of another broker, or an older one with withdrawn rights, from passing for this one.
+/// The associated data of the encryption. It keeps another broker's file, or an older one with rights since revoked,
+/// from being substituted.
 fn label(broker: &str, time: i64) -> String {
     format!("{broker} {time}")
 }
 
-/// The time of the last run with users up to `until`, or else of the first one.
+/// The time of the last run up to `until` that saved users, or else of the first run that did.
 pub(super) async fn saved_time(
-    place: &Files,
+    storage: &BackupStorage,
     manifest: &Manifest,
     until: Option<i64>,
 ) -> Result<Option<i64>, Failure> {
-    let listing = place.lengths(FOLDER).await?;
+    let listing = storage.list_lengths(FOLDER).await?;
     let times = manifest.runs.iter().map(|run| run.time);
-    let mut saved = times.filter(|time| listing.contains_key(&name_of(*time)));
+    let mut saved = times.filter(|time| listing.contains_key(&file_name(*time)));
     let last = saved
         .clone()
         .rfind(|time| until.is_none_or(|until| *time <= until));
@@ -67,40 +69,40 @@ impl Users {
 
     pub(super) async fn save(
         &self,
-        place: &Files,
+        storage: &BackupStorage,
         broker: &str,
         passphrase: &Passphrase,
     ) -> Result<(), Failure> {
-        let name = name_of(self.time);
+        let name = file_name(self.time);
         let encrypted = Bytes::from(passphrase.encrypt(&label(broker, self.time), &self.json)?);
-        place.put(&name, encrypted.clone()).await?;
-        if !place.has(&name, &encrypted).await? {
-            return Err(place.damaged(&name, "differs from what was written"));
+        storage.put(&name, encrypted.clone()).await?;
+        if !storage.has_content(&name, &encrypted).await? {
+            return Err(storage.corruption_error(&name, "differs from what was written"));
         }
         Ok(())
     }
 
     pub(super) async fn load(
-        place: &Files,
+        storage: &BackupStorage,
         manifest: &Manifest,
         until: Option<i64>,
         passphrase: &Passphrase,
     ) -> Result<Self, Failure> {
-        let Some(time) = saved_time(place, manifest, until).await? else {
+        let Some(time) = saved_time(storage, manifest, until).await? else {
             return Err(Failure::Refused(format!(
-                "{place} has no users, which only `backup --users` saves: restore it without --users"
+                "{storage} has no users, which only `backup --users` saves: restore it without --users"
             )));
         };
-        let name = name_of(time);
-        let stored = place.get(&name, ANY_LENGTH).await?;
-        let stored = stored.ok_or_else(|| place.damaged(&name, "is missing"))?;
+        let name = file_name(time);
+        let stored = storage.get(&name, ANY_LENGTH).await?;
+        let stored = stored.ok_or_else(|| storage.corruption_error(&name, "is missing"))?;
         match passphrase.decrypt(&label(&manifest.broker, time), &stored.bytes) {
             Some(json) => Ok(Self {
                 time,
                 json: json.into(),
             }),
             None => Err(Failure::Refused(format!(
-                "cannot decrypt {place}/{name}: the passphrase is wrong, or the file is damaged. Give the passphrase of that run, or \
+                "cannot decrypt {storage}/{name}: the passphrase is wrong, or the file is damaged. Give the passphrase of that run, or \
                  restore without --users"
             ))),
         }
