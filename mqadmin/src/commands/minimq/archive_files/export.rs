@@ -1,4 +1,5 @@
-//! Writes records as the lines that `consume --each json` writes and `send --each json` reads.
+//! The output of `archiveExport`: writes archived records as JSON lines, in the format that `consume --each json`
+//! writes and `send --each json` reads.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -11,7 +12,7 @@ use minimq_protocol::MessageView;
 use crate::commands::shared::formats::record_json;
 use crate::failure::{Failure, cannot};
 
-/// The limit of the client, too.
+/// Maximum size of a decompressed body. The client has the same limit.
 const MAX_PLAIN_BODY: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
@@ -21,21 +22,22 @@ pub(super) enum Destination<'a> {
     File(&'a str),
 }
 
-pub(super) enum Written {
-    Whole,
-    LeftOut(String),
+pub(super) enum WriteOutcome {
+    Written,
+    /// The record could not be decoded, for this reason.
+    Skipped(String),
 }
 
 pub(super) struct Export {
     out: BufWriter<Box<dyn Write>>,
-    /// The store times that are wanted.
+    /// The range of store times to export, in Unix milliseconds.
     period: Range<i64>,
     pub(super) written: u64,
-    pub(super) left_out: u64,
+    pub(super) skipped: u64,
 }
 
 impl Export {
-    pub(super) fn begin(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
+    pub(super) fn open(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
         let out: Box<dyn Write> = match destination {
             Destination::Nowhere => Box::new(io::sink()),
             Destination::StandardOutput => Box::new(io::stdout()),
@@ -45,34 +47,34 @@ impl Export {
             out: BufWriter::new(out),
             period,
             written: 0,
-            left_out: 0,
+            skipped: 0,
         })
     }
 
-    pub(super) fn wants(&self, stored_ms: &RangeInclusive<i64>) -> bool {
+    pub(super) fn overlaps_period(&self, stored_ms: &RangeInclusive<i64>) -> bool {
         *stored_ms.start() < self.period.end && *stored_ms.end() >= self.period.start
     }
 
-    pub(super) fn write(&mut self, broker: &str, record: Bytes) -> Result<Written, Failure> {
-        match line_of(broker, record) {
+    pub(super) fn write(&mut self, broker: &str, record: Bytes) -> Result<WriteOutcome, Failure> {
+        match json_line(broker, record) {
             Ok(line) => {
-                writeln!(self.out, "{}", escape_line(&line)).map_err(failed)?;
+                writeln!(self.out, "{}", escape_line(&line)).map_err(write_failure)?;
                 self.written += 1;
-                Ok(Written::Whole)
+                Ok(WriteOutcome::Written)
             }
             Err(why) => {
-                self.left_out += 1;
-                Ok(Written::LeftOut(why))
+                self.skipped += 1;
+                Ok(WriteOutcome::Skipped(why))
             }
         }
     }
 
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        self.out.flush().map_err(failed)
+        self.out.flush().map_err(write_failure)
     }
 }
 
-fn line_of(broker: &str, record: Bytes) -> Result<String, String> {
+fn json_line(broker: &str, record: Bytes) -> Result<String, String> {
     let record = MessageView::parse(record).map_err(|error| error.to_string())?;
     let body = record.plain_body(MAX_PLAIN_BODY).map_err(|error| {
         format!(
@@ -84,7 +86,7 @@ fn line_of(broker: &str, record: Bytes) -> Result<String, String> {
     Ok(record_json(&record, broker, &body).to_string())
 }
 
-fn failed(error: io::Error) -> Failure {
+fn write_failure(error: io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::ReaderGone,
         _ => Failure::io("cannot write the messages", error),

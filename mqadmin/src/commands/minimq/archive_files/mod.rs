@@ -1,4 +1,5 @@
-//! Lists and exports archived messages without a broker.
+//! `archiveList` and `archiveExport`: read the archive (the segments of messages that brokers have copied to a folder
+//! or to S3) directly, without a broker.
 
 mod export;
 mod reading;
@@ -57,7 +58,7 @@ struct ArchiveExportArgs {
     file: Option<String>,
 }
 
-/// One topic of one broker set.
+/// One topic of one broker set (a master and its slaves).
 struct Row {
     set: BrokerSet,
     summary: Summary,
@@ -84,13 +85,13 @@ async fn list(args: &ArchiveListArgs) -> Outcome {
             ("#Messages", "messages", |row| same(row.summary.messages)),
             ("#Missing", "missing", |row| same(row.summary.missing)),
             ("", "unreadable", |row| same(row.summary.unreadable)),
-            ("#First", "first", |row| time(row.summary.first_ms)),
-            ("#Last", "last", |row| time(row.summary.last_ms)),
+            ("#First", "first", |row| time_cell(row.summary.first_ms)),
+            ("#Last", "last", |row| time_cell(row.summary.last_ms)),
         ],
     ))
 }
 
-fn time(ms: Option<i64>) -> Cell {
+fn time_cell(ms: Option<i64>) -> Cell {
     shown(ms, text::time_or_na(ms.unwrap_or(0)))
 }
 
@@ -105,7 +106,7 @@ async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
     };
     let archive = Archive::open(&args.archive, Some(&args.topic)).await?;
     archive.check_single_cluster()?;
-    let mut export = Export::begin(destination, period)?;
+    let mut export = Export::open(destination, period)?;
     let summaries = archive.read(Some(&mut export)).await?;
     export.finish()?;
     let count = text::count(export.written, "message");
@@ -115,7 +116,7 @@ async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
         Destination::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
             .line(format!("{count} written to {path}")),
     };
-    let left_out = (export.left_out > 0)
-        .then(|| format!("{} left out", text::count(export.left_out, "message")));
+    let left_out = (export.skipped > 0)
+        .then(|| format!("{} left out", text::count(export.skipped, "message")));
     Ok(archive.with_faults(report, &summaries).missing(left_out))
 }

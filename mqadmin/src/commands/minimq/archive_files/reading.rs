@@ -1,4 +1,5 @@
-//! Scans an archive, with a progress bar and a line for each fault.
+//! Scans the segments of a message archive for `archiveList` and `archiveExport`. Shows a progress bar, and prints a
+//! warning for each fault: missing offsets or unreadable data.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,7 +14,7 @@ use minimq_archive::scan::{self, Fault, Summary, TopicFolder, Visitor};
 use minimq_archive::{Place, Purpose};
 use percent_encoding::percent_decode;
 
-use super::export::{Export, Written};
+use super::export::{Export, WriteOutcome};
 use crate::commands::minimq::store_files;
 use crate::failure::Failure;
 use crate::output::report::{Report, warn};
@@ -25,9 +26,9 @@ pub(super) struct BrokerSet {
 }
 
 impl BrokerSet {
-    /// Of a folder that ends with `CLUSTER/BROKER`.
-    fn of(place: &Place, folder: &str) -> Self {
-        let path = Path::new(&place.to_string()).join(folder);
+    /// Takes the names from a folder whose path ends with `CLUSTER/BROKER`.
+    fn from_folder(storage: &Place, folder: &str) -> Self {
+        let path = Path::new(&storage.to_string()).join(folder);
         let path = std::path::absolute(&path).unwrap_or(path);
         let mut names = path
             .iter()
@@ -41,7 +42,7 @@ impl BrokerSet {
 
 /// The segments of one topic or of all.
 pub(super) struct Archive<'a> {
-    place: Place,
+    storage: Place,
     topic: Option<&'a str>,
     clusters: BTreeSet<String>,
     bytes: u64,
@@ -49,16 +50,16 @@ pub(super) struct Archive<'a> {
 
 impl<'a> Archive<'a> {
     /// Lists the segments. It is an error if there are none.
-    pub(super) async fn open(given: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
-        let place = Place::open_for(given, Purpose::Export).map_err(Failure::of_place)?;
+    pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
+        let storage = Place::open_for(location, Purpose::Export).map_err(Failure::of_place)?;
         let mut archive = Self {
-            place: place.clone(),
+            storage: storage.clone(),
             topic,
             clusters: BTreeSet::new(),
             bytes: 0,
         };
         let bar = crate::output::terminal::bar("{human_pos} segments found");
-        let mut segments = pin!(scan::segments(&place, topic));
+        let mut segments = pin!(scan::segments(&storage, topic));
         while let Some(listed) = segments.try_next().await.map_err(Failure::of_place)? {
             archive
                 .clusters
@@ -69,19 +70,19 @@ impl<'a> Archive<'a> {
         if archive.clusters.is_empty() {
             return Err(Failure::NotFound(match topic {
                 Some(topic) => format!(
-                    "{place} has no segments of {topic}: `mqadmin archive list` shows its topics"
+                    "{storage} has no segments of {topic}: `mqadmin archive list` shows its topics"
                 ),
-                None => format!("{place} has no segments: give the broker's archiveLocation"),
+                None => format!("{storage} has no segments: give the broker's archiveLocation"),
             }));
         }
         Ok(archive)
     }
 
     pub(super) fn set_of(&self, folder: &TopicFolder) -> BrokerSet {
-        BrokerSet::of(&self.place, &folder.set)
+        BrokerSet::from_folder(&self.storage, &folder.set)
     }
 
-    /// Topics of different clusters have only their name in common.
+    /// Fails if the segments come from several clusters, whose topics are unrelated even if they share a name.
     pub(super) fn check_single_cluster(&self) -> Result<(), Failure> {
         if self.clusters.len() == 1 {
             return Ok(());
@@ -89,19 +90,19 @@ impl<'a> Archive<'a> {
         let clusters = Vec::from_iter(self.clusters.iter().map(String::as_str)).join(", ");
         Err(Failure::Usage(format!(
             "several clusters have this topic ({clusters}): give {}/CLUSTER",
-            self.place
+            self.storage
         )))
     }
 
     pub(super) async fn read(&self, export: Option<&mut Export>) -> Result<Vec<Summary>, Failure> {
-        let mut reading = Reading {
+        let mut visitor = ScanVisitor {
             archive: self,
             export,
             bar: store_files::bar(),
         };
-        reading.bar.set_length(self.bytes);
-        let scanned = scan::scan(&self.place, self.topic, &mut reading).await;
-        reading.bar.finish_and_clear();
+        visitor.bar.set_length(self.bytes);
+        let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;
+        visitor.bar.finish_and_clear();
         scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::of_place))
     }
 
@@ -129,14 +130,14 @@ impl<'a> Archive<'a> {
     }
 }
 
-struct Reading<'a> {
+struct ScanVisitor<'a> {
     archive: &'a Archive<'a>,
     export: Option<&'a mut Export>,
     bar: ProgressBar,
 }
 
-impl Reading<'_> {
-    /// At once, because a list of faults would grow with the archive.
+impl ScanVisitor<'_> {
+    /// Prints the warning immediately, because a collected list of faults would grow with the archive.
     fn warn(&self, folder: &TopicFolder, text: &str) {
         let topic = self.archive.describe(folder);
         self.bar
@@ -144,11 +145,11 @@ impl Reading<'_> {
     }
 }
 
-impl Visitor for Reading<'_> {
+impl Visitor for ScanVisitor<'_> {
     fn wants(&self, stored_ms: RangeInclusive<i64>) -> bool {
         self.export
             .as_ref()
-            .is_some_and(|export| export.wants(&stored_ms))
+            .is_some_and(|export| export.overlaps_period(&stored_ms))
     }
 
     fn message(&mut self, folder: &TopicFolder, record: Bytes) -> io::Result<()> {
@@ -156,7 +157,7 @@ impl Visitor for Reading<'_> {
             return Ok(());
         };
         let written = export.write(&self.archive.set_of(folder).broker, record);
-        if let Written::LeftOut(why) = written.map_err(io::Error::other)? {
+        if let WriteOutcome::Skipped(why) = written.map_err(io::Error::other)? {
             self.warn(folder, &why);
         }
         Ok(())
