@@ -1,4 +1,6 @@
-//! `mqadmin cluster init`, `join` and `status`.
+//! `mqadmin cluster init`, `join` and `status`, which manage the catalog: the cluster-wide store of settings, such as
+//! topics and groups, that the name servers keep. A "set" is a broker set (a master and its slaves). When a set joins,
+//! its own settings are merged into the catalog.
 
 use clap::Args;
 use minimq_client::Credentials;
@@ -79,28 +81,28 @@ struct JoinArgs {
 
 async fn init(cx: &Context, args: &InitArgs) -> Outcome {
     let cluster = &cluster_or_only(cx, args.scope.cluster.as_deref()).await?;
-    let done = Init {
+    let outcome = Init {
         cluster,
         prefer: &args.prefer,
         without: &args.without,
     }
     .run(cx)
     .await?;
-    let is = if cx.dry_run { "would be" } else { "is" };
-    let result = match &done.origin {
-        Origin::Merged => format!("the catalog of {cluster} {is} created"),
+    let verb = if cx.dry_run { "would be" } else { "is" };
+    let result = match &outcome.origin {
+        Origin::Merged => format!("the catalog of {cluster} {verb} created"),
         Origin::Rebuilt(source) => {
-            format!("the catalog of {cluster} {is} rebuilt from the copy of {source}")
+            format!("the catalog of {cluster} {verb} rebuilt from the copy of {source}")
         }
         Origin::Existing => format!("the catalog of {cluster} already exists"),
     };
-    let joined = (!done.joined.is_empty() && !cx.dry_run)
-        .then(|| format!("joined: {}", done.joined.join(", ")));
+    let joined = (!outcome.joined.is_empty() && !cx.dry_run)
+        .then(|| format!("joined: {}", outcome.joined.join(", ")));
     Ok(
-        merge_report(cx, &done.version, &done.differences, &done.joined)
+        merge_report(cx, &outcome.version, &outcome.differences, &outcome.joined)
             .line(result)
             .lines(joined)
-            .missing(done.missing),
+            .missing(outcome.missing),
     )
 }
 
@@ -114,7 +116,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         )));
     }
     let candidate = read_candidate(cx, set).await?;
-    let done = candidate.join(cx, prefer.as_slice()).await?;
+    let outcome = candidate.join(cx, prefer.as_slice()).await?;
     let target = Target {
         broker: Some(set.clone()),
         cluster: None,
@@ -134,8 +136,8 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     };
     Ok(merge_report(
         cx,
-        &done.version,
-        &done.differences,
+        &outcome.version,
+        &outcome.differences,
         std::slice::from_ref(set),
     )
     .missing(lagging)
@@ -147,7 +149,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
 
 async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
     let mut members = cx.places(None).await?;
-    members.retain(|place| place.broker == set);
+    members.retain(|member| member.broker == set);
     Candidate::read(cx, &members).await?.ok_or_else(|| {
         Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
     })
@@ -219,7 +221,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
 /// Does what `mqadmin cluster init` does, and returns its warnings. They name the sets that need `mqadmin cluster join`.
 ///
 /// # Errors
-/// Why the cluster has no catalog.
+/// Returns the reason why the catalog could not be created.
 pub async fn init_catalog(
     name_servers: &str,
     tls: Vec<(String, String)>,
@@ -235,7 +237,7 @@ pub async fn init_catalog(
 /// Does what `mqadmin cluster join SET --prefer SET` does. Returns its warnings, and the differences that it has found.
 ///
 /// # Errors
-/// Why the set stays outside of the catalog.
+/// Returns the reason why the set could not join.
 pub async fn join_catalog(
     name_servers: &str,
     tls: Vec<(String, String)>,

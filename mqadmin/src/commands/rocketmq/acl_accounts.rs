@@ -1,4 +1,5 @@
-//! Access control: accounts and white lists of brokers.
+//! The commands for RocketMQ 4's access control (ACL 1.0): accounts, the global IP white list, and the version of each
+//! broker's rules.
 
 use std::io::BufRead;
 
@@ -44,7 +45,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
         danger: None,
-        run: &Run::of(white_addresses),
+        run: &Run::of(update_white_addresses),
     },
 ];
 
@@ -135,15 +136,17 @@ fn describe(account: &PlainAccessConfig) -> String {
     )
 }
 
-/// The brokers that get a change, and a line for each that misses it. Accounts are not copied between brokers, so a
-/// member that misses a change brings the old rules back when it is elected.
+/// Returns the addresses of the brokers to change, and a warning for each broker that will miss the change. Accounts
+/// are not replicated, so a slave that misses a change brings the old rules back when it is elected master.
 async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<String>), Failure> {
     let brokers = target.members(cx).await?;
     if target.broker.is_some() {
         return Ok((brokers, Vec::new()));
     }
-    let not_reached = |who| {
-        format!("{who} was not reached and keeps its old rules: repeat the command when it is back")
+    let not_reached = |member| {
+        format!(
+            "{member} was not reached and keeps its old rules: repeat the command when it is back"
+        )
     };
     let mut absent: Vec<String> = match absent_members(cx, target.cluster.as_deref()).await {
         Ok(members) => members.into_iter().map(not_reached).collect(),
@@ -152,17 +155,17 @@ async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<S
             failure.describe()
         )],
     };
-    // A member that registers between the two questions is in neither answer.
+    // A broker that registers between the two queries above is in neither answer.
     let late = target.members(cx).await?.into_iter();
     absent.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
     Ok((brokers, absent))
 }
 
-/// Changes the rules of every broker. `what` begins the line that is printed for each.
+/// Applies `change` to every targeted broker. `line_prefix` begins the line that is printed for each.
 async fn change_rules(
     cx: &Context,
     target: &Target,
-    what: &str,
+    line_prefix: &str,
     json: Value,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
@@ -171,7 +174,11 @@ async fn change_rules(
     let addrs = Vec::from_iter(done.iter().map(|(addr, ())| *addr));
     Ok(Report::new(json)
         .with_field("brokers", json!(addrs))
-        .lines(addrs.iter().map(|addr| format!("{what} {addr} success.")))
+        .lines(
+            addrs
+                .iter()
+                .map(|addr| format!("{line_prefix} {addr} success.")),
+        )
         .missing(missing)
         .missing(absent))
 }
@@ -189,8 +196,8 @@ async fn update(cx: &Context, args: &UpdateAclConfigArgs) -> Outcome {
     };
     let json = json!({ "accessKey": account.access_key });
     let set = async |addr: &str| cx.admin.set_account(addr, &account).await;
-    let what = "create or update plain access config to";
-    let report = change_rules(cx, &args.target, what, json, set).await?;
+    let line_prefix = "create or update plain access config to";
+    let report = change_rules(cx, &args.target, line_prefix, json, set).await?;
     Ok(report.line(describe(&account)))
 }
 
@@ -198,8 +205,8 @@ async fn delete(cx: &Context, args: &DeleteAclConfigArgs) -> Outcome {
     let key = &args.access_key;
     let json = json!({ "accessKey": key });
     let delete = async |addr: &str| cx.admin.delete_account(addr, key).await;
-    let what = "delete plain access config account from";
-    let report = change_rules(cx, &args.target, what, json, delete).await?;
+    let line_prefix = "delete plain access config account from";
+    let report = change_rules(cx, &args.target, line_prefix, json, delete).await?;
     Ok(report.line(format!("account's accesskey is:{key}")))
 }
 
@@ -209,26 +216,22 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
         .each(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
     let mut versions = Vec::new();
-    for (_, found) in &done {
-        let files = found.files.0.iter();
+    for (_, acl) in &done {
+        let files = acl.files.0.iter();
         let before = versions.len();
-        versions.extend(files.map(|(file, version)| (found, file.as_str(), version)));
+        versions.extend(files.map(|(file, version)| (acl, file.as_str(), version)));
         if versions.len() == before {
-            versions.push((found, "", &found.version));
+            versions.push((acl, "", &acl.version));
         }
     }
     let report = Report::default().columns(
         &versions,
         &[
-            ("#Cluster Name", "cluster", |(found, ..)| {
-                same(&*found.cluster)
+            ("#Cluster Name", "cluster", |(acl, ..)| same(&*acl.cluster)),
+            ("#Broker Name", "broker", |(acl, ..)| {
+                same(&*acl.broker_name)
             }),
-            ("#Broker Name", "broker", |(found, ..)| {
-                same(&*found.broker_name)
-            }),
-            ("#Broker Addr", "addr", |(found, ..)| {
-                same(&*found.broker_addr)
-            }),
+            ("#Broker Addr", "addr", |(acl, ..)| same(&*acl.broker_addr)),
             ("#AclFilePath", "file", |(_, file, _)| same(*file)),
             ("#AclConfigVersionNum", "counter", |(.., version)| {
                 same(version.counter)
@@ -252,10 +255,10 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
         .missing(missing))
 }
 
-async fn white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {
+async fn update_white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {
     let (addresses, file) = (&args.addresses, args.file.as_deref());
     let json = json!({ "addresses": addresses });
     let set = async |addr: &str| cx.admin.set_global_white_addrs(addr, addresses, file).await;
-    let what = "update global white remote addresses to";
-    change_rules(cx, &args.target, what, json, set).await
+    let line_prefix = "update global white remote addresses to";
+    change_rules(cx, &args.target, line_prefix, json, set).await
 }

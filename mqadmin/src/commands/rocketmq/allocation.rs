@@ -1,4 +1,4 @@
-//! Shows how consumers would share the queues of a topic.
+//! `mqadmin allocateMQ`: previews how the average allocation strategy would assign a topic's queues to given consumers.
 
 use std::collections::BTreeMap;
 
@@ -49,10 +49,10 @@ async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
     let route = cx.admin.topic_route(&args.topic).await?;
     let mut result: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for consumer in &consumers {
-        let shared = Allocation::Average
+        let assigned = Allocation::Average
             .allocate(consumer, &route.readable, &consumers)
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let queues = shared.iter().map(|queue| {
+        let queues = assigned.iter().map(|queue| {
             json!({ "brokerName": queue.broker_name, "queueId": queue.queue_id, "topic": queue.topic })
         });
         result.insert(consumer, queues.collect());

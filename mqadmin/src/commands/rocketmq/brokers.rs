@@ -1,4 +1,5 @@
-//! Brokers and clusters: lists, runtime information, settings and permissions.
+//! The commands that list brokers, show their runtime stats, read and change their settings, and switch their write
+//! permission. A "set" is a broker set: a master and its slaves, which are its members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
         danger: None,
-        run: &Run::of(clusters),
+        run: &Run::of(list_clusters),
     },
     CommandSpec {
         name: "brokerStatus",
@@ -63,14 +64,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
         danger: Some("keeps producers away from the broker"),
-        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, false).await),
+        run: &Run::of(async |cx, args: &WritePermArgs| {
+            change_write_permission(cx, args, false).await
+        }),
     },
     CommandSpec {
         name: "addWritePerm",
         about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",
         danger: None,
-        run: &Run::of(async |cx, args: &WritePermArgs| permission(cx, args, true).await),
+        run: &Run::of(async |cx, args: &WritePermArgs| {
+            change_write_permission(cx, args, true).await
+        }),
     },
 ];
 
@@ -119,12 +124,12 @@ struct WritePermArgs {
     broker: String,
 }
 
-async fn clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
+async fn list_clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
     repeat(cx, args.interval, args.times, || cluster_table(cx, args)).await
 }
 
-/// A rate. The text adds the queue length and waiting time of its thread pool.
-fn load(broker: &BrokerState, key: &str, pool: &str) -> Cell {
+/// A cell with the rate `key`. Its text adds the queue length and waiting time of the thread pool `pool`.
+fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
     let rate = broker
         .figures
         .as_ref()
@@ -135,12 +140,13 @@ fn load(broker: &BrokerState, key: &str, pool: &str) -> Cell {
 }
 
 /// The number of messages between two readings of a counter.
-fn total(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
+fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     let at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
     same(at(to) - at(from))
 }
 
-/// On a terminal, a broker has one lag: that behind its master.
+/// The table of brokers. In terminal output the dispatch lag is omitted, so that the only lag shown is the replication
+/// lag.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     if !dialect::is_plain() {
         return Report::default().columns(members, BROKER_COLUMNS);
@@ -150,7 +156,7 @@ pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     Report::default().screen_columns(members, &columns, BROKER_SPARE)
 }
 
-/// Says that a broker has taken new values for its keys.
+/// The line that confirms a change of a broker's settings.
 pub(crate) fn updated_line(addr: &str) -> String {
     if dialect::is_plain() {
         format!("settings changed at {addr}")
@@ -177,58 +183,65 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             .filter_map(|node| unreachable_line(&node.broker));
         return Ok(node_table::text(&state).missing(missing));
     }
-    let places = cx.places(args.cluster.as_deref()).await?;
-    let rows = states_of(cx, places).await;
+    let addresses = cx.places(args.cluster.as_deref()).await?;
+    let rows = states_of(cx, addresses).await;
     let missing = rows.iter().filter_map(unreachable_line);
     // The text shows either rates or totals. JSON always has both.
     let more = args.more_stats;
     let rates = |heading: &'static str| if more { "" } else { heading };
     let totals = |heading: &'static str| if more { heading } else { "" };
     let columns: &[Column<BrokerState>] = &[
-        ("#Cluster Name", "cluster", |one| same(&*one.place.cluster)),
-        ("#Broker Name", "broker", |one| {
-            same(&*one.place.broker).colour_row_if(one.figures.is_err(), Colour::Red)
+        ("#Cluster Name", "cluster", |state| {
+            same(&*state.place.cluster)
         }),
-        ("", "reached", |one| same(one.figures.is_ok())),
-        (rates("#BID"), "id", |one| same(one.place.id)),
-        (rates("#Addr"), "addr", |one| same(&*one.place.addr)),
-        (rates("#Version"), "version", |one| {
-            let both = one.figures.as_ref().map(version).unwrap_or_default();
-            shown(one.figure("brokerVersionDesc").unwrap_or_default(), both)
+        ("#Broker Name", "broker", |state| {
+            same(&*state.place.broker).colour_row_if(state.figures.is_err(), Colour::Red)
         }),
-        ("", "minimqVersion", |one| same(one.figure(MINIMQ_VERSION))),
-        (rates("#InTPS(LOAD)"), "inTps", |one| {
-            load(one, "putTps", "send")
+        ("", "reached", |state| same(state.figures.is_ok())),
+        (rates("#BID"), "id", |state| same(state.place.id)),
+        (rates("#Addr"), "addr", |state| same(&*state.place.addr)),
+        (rates("#Version"), "version", |state| {
+            let full_version = state.figures.as_ref().map(version).unwrap_or_default();
+            shown(
+                state.figure("brokerVersionDesc").unwrap_or_default(),
+                full_version,
+            )
         }),
-        (rates("#OutTPS(LOAD)"), "outTps", |one| {
-            load(one, "getTransferedTps", "pull")
+        ("", "minimqVersion", |state| {
+            same(state.figure(MINIMQ_VERSION))
         }),
-        (rates("#PCWait(ms)"), "", |one| {
-            same(one.number("pageCacheLockTimeMills"))
+        (rates("#InTPS(LOAD)"), "inTps", |state| {
+            rate_cell(state, "putTps", "send")
         }),
-        (rates("#Hour"), "", |one| {
-            let hours = match one.number("earliestMessageTimeStamp") {
+        (rates("#OutTPS(LOAD)"), "outTps", |state| {
+            rate_cell(state, "getTransferedTps", "pull")
+        }),
+        (rates("#PCWait(ms)"), "", |state| {
+            same(state.number("pageCacheLockTimeMills"))
+        }),
+        (rates("#Hour"), "", |state| {
+            let hours = match state.number("earliestMessageTimeStamp") {
                 ..=0 => 0.0,
                 earliest => (text::now_ms() - earliest) as f64 / 3_600_000.0,
             };
             same(format!("{hours:.2}"))
         }),
-        (rates("#SPACE"), "diskRatio", |one| {
-            let ratio = one.figure("commitLogDiskRatio");
+        (rates("#SPACE"), "diskRatio", |state| {
+            let ratio = state.figure("commitLogDiskRatio");
             let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
             shown(ratio, format!("{ratio:.4}"))
         }),
-        (totals("#InTotalYest"), "inYesterday", |one| {
-            total(one, "Put", "YesterdayMorning", "TodayMorning")
+        (totals("#InTotalYest"), "inYesterday", |state| {
+            total_cell(state, "Put", "YesterdayMorning", "TodayMorning")
         }),
-        (totals("#OutTotalYest"), "outYesterday", |one| {
-            total(one, "Get", "YesterdayMorning", "TodayMorning")
+        (totals("#OutTotalYest"), "outYesterday", |state| {
+            total_cell(state, "Get", "YesterdayMorning", "TodayMorning")
         }),
-        (totals("#InTotalToday"), "inToday", |one| {
-            total(one, "Put", "TodayMorning", "TodayNow")
+        (totals("#InTotalToday"), "inToday", |state| {
+            total_cell(state, "Put", "TodayMorning", "TodayNow")
         }),
-        (totals("#OutTotalToday"), "outToday", |one| {
-            total(one, "Get", "TodayMorning", "TodayNow")
+        (totals("#OutTotalToday"), "outToday", |state| {
+            total_cell(state, "Get", "TodayMorning", "TodayNow")
         }),
     ];
     Ok(Report::default().columns(&rows, columns).missing(missing))
@@ -240,10 +253,10 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
         .each(&brokers, |addr| cx.admin.broker_runtime(addr))
         .await?;
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
-    let named = args.target.broker.is_none();
+    let prefix_with_addr = args.target.broker.is_none();
     for (addr, table) in done {
         report = report.lines(key_lines(&table).map(|line| {
-            if named {
+            if prefix_with_addr {
                 format!("{addr:<24} {line}")
             } else {
                 line
@@ -256,7 +269,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
 
 async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
-    let places = match (
+    let addresses = match (
         args.target.broker.as_deref(),
         args.target.cluster.as_deref(),
     ) {
@@ -266,16 +279,20 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
-    Ok(config_report(done, &places).missing(missing))
+    Ok(config_report(done, &addresses).missing(missing))
 }
 
-/// The keys of each server, from its address and its properties. A title names the role of a server that is among `places`.
-pub(crate) fn config_report(configs: Vec<(&str, String)>, places: &[Place]) -> Report {
+/// Prints the settings of each server, given as (address, properties text). The title of a server that is among
+/// `addresses` includes its role.
+pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[Place]) -> Report {
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     for (addr, text) in configs {
         let table = pairs(&text);
         report = report
-            .line(format!("============{}============", title(addr, places)))
+            .line(format!(
+                "============{}============",
+                title(addr, addresses)
+            ))
             .lines(
                 table
                     .iter()
@@ -286,19 +303,20 @@ pub(crate) fn config_report(configs: Vec<(&str, String)>, places: &[Place]) -> R
     report.with_json(json.into())
 }
 
-/// A title as in the stock tool. With `-c` it also tells the master of a slave.
-fn title(addr: &str, places: &[Place]) -> String {
-    let Some(own) = places.iter().find(|place| place.addr == addr) else {
+/// The title above a broker's settings, as Apache RocketMQ's mqadmin prints it. With `-c` it also names the master of a
+/// slave.
+fn title(addr: &str, addresses: &[Place]) -> String {
+    let Some(this_broker) = addresses.iter().find(|address| address.addr == addr) else {
         return addr.to_owned();
     };
-    if own.id == 0 {
+    if this_broker.id == 0 {
         return format!("Master: {addr}");
     }
-    let master = |place: &&Place| place.broker == own.broker && place.id == 0;
-    let master = places
+    let master = |address: &&Place| address.broker == this_broker.broker && address.id == 0;
+    let master = addresses
         .iter()
         .find(master)
-        .map_or("none", |place| &place.addr);
+        .map_or("none", |address| &address.addr);
     format!("My Master: {master}=====Slave: {addr}")
 }
 
@@ -318,8 +336,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         warn_of_write_permission(cx, &brokers, minimq_protocol::perm::is_writable(permission))
             .await;
     }
-    let is_time = TIME_KEYS.contains(&key.as_str());
-    if is_time {
+    let is_retention_time = TIME_KEYS.contains(&key.as_str());
+    if is_retention_time {
         shorter_time::confirm(cx, &brokers, |addr| {
             cx.admin.preview_settings(addr, &settings)
         })
@@ -330,8 +348,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // A failover would undo a time that only the master has.
-    let members = if args.update_all_broker || is_time && !is_one_member {
+    // Slaves get a new retention time too, or a failover would undo the change.
+    let members = if args.update_all_broker || is_retention_time && !is_one_member {
         cx.places(None).await?
     } else {
         Vec::new()
@@ -372,7 +390,7 @@ fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
     slaves.map(|slave| slave.addr.as_str()).collect()
 }
 
-/// What follows if a change gives the broker at `addr` another address in routes.
+/// A warning if the new setting changes the address that routes advertise for the broker at `addr`.
 fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     let (host, port) = addr.rsplit_once(':')?;
     let host = host.trim_matches(['[', ']']);
@@ -389,22 +407,22 @@ fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// The name of the set that `broker` stands for, which is a name or an address.
-async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
+/// Resolves `broker`, a name or an address, to the name of its broker set.
+async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
     if !broker.contains(':') {
         return Ok(broker.to_owned());
     }
-    let places = cx.places(None).await?;
-    let found = places.into_iter().find(|place| place.addr == broker);
-    found.map(|place| place.broker).ok_or_else(|| {
+    let addresses = cx.places(None).await?;
+    let found = addresses.into_iter().find(|address| address.addr == broker);
+    found.map(|address| address.broker).ok_or_else(|| {
         Failure::NotFound(format!(
             "no broker is registered at {broker}; `mqadmin cluster list` shows the brokers"
         ))
     })
 }
 
-async fn permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
-    let broker = &set_name(cx, &args.broker).await?;
+async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
+    let broker = &resolve_set_name(cx, &args.broker).await?;
     if let Ok(addr) = cx.broker_addr(broker).await {
         warn_of_write_permission(cx, &[addr], add).await;
     }
@@ -453,9 +471,9 @@ mod tests {
             id,
             addr: addr.to_owned(),
         };
-        let places = [place(0, "a:1"), place(1, "a:2")];
-        assert_eq!(title("a:1", &places), "Master: a:1");
-        assert_eq!(title("a:2", &places), "My Master: a:1=====Slave: a:2");
+        let addresses = [place(0, "a:1"), place(1, "a:2")];
+        assert_eq!(title("a:1", &addresses), "Master: a:1");
+        assert_eq!(title("a:2", &addresses), "My Master: a:1=====Slave: a:2");
         assert_eq!(title("a:1", &[]), "a:1");
     }
 }
