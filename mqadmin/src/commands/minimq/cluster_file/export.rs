@@ -1,4 +1,6 @@
-//! Describes a cluster as a file. Defaults are left out, and so is a setting on which the sets disagree: nothing says which is right.
+//! `mqadmin export`: turns the current state of a cluster into a cluster file, the YAML that `mqadmin apply` reads.
+//! Defaults are omitted. A setting on which the broker sets (each a master and its slaves) disagree is omitted with a
+//! warning, since nothing says which value is right.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -19,7 +21,7 @@ use crate::queries::settings::{
 };
 use crate::queries::topics::{is_of_brokers, reserve_hours};
 
-/// The entries by name.
+/// A top-level section of the file: its entries by name.
 type Section = BTreeMap<String, Value>;
 
 pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, Failure> {
@@ -30,33 +32,38 @@ pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, F
     )
 }
 
-fn names<'s, T: 's>(
+fn names_in_any_set<'s, T: 's>(
     sets: &'s [SetState],
     table: fn(&SetState) -> &BTreeMap<String, T>,
 ) -> BTreeSet<&'s String> {
     sets.iter().flat_map(|set| table(set).keys()).collect()
 }
 
-fn agreed(cx: &Context, subject: &str, mut copies: impl Iterator<Item = Settings>) -> Settings {
+/// The settings that are equal in all copies. Warns about each other one.
+fn common_settings(
+    cx: &Context,
+    subject: &str,
+    mut copies: impl Iterator<Item = Settings>,
+) -> Settings {
     let first = copies.next().unwrap_or_default();
-    let mut agreed = first.clone();
+    let mut common = first.clone();
     for copy in copies {
         for key in differing_keys(&first, &copy) {
             cx.reach.warn(format!(
                 "{key} of {subject} differs between sets, and is left out"
             ));
-            agreed.remove(key);
+            common.remove(key);
         }
     }
-    agreed
+    common
 }
 
-/// The entry of a topic or group, which the sets with `has_it` have.
+/// Builds the entry of a topic or group from its non-default settings. Lists its sets, unless it exists at all of them.
 fn entry(
     settings: Settings,
     defaults: &Settings,
     sets: &[SetState],
-    has_it: impl Fn(&SetState) -> bool,
+    exists_at: impl Fn(&SetState) -> bool,
 ) -> Value {
     let mut entry = json!({});
     for (key, value) in settings {
@@ -67,10 +74,10 @@ fn entry(
             entry[key] = value;
         }
     }
-    if !sets.iter().all(&has_it) {
+    if !sets.iter().all(&exists_at) {
         entry["sets"] = sets
             .iter()
-            .filter(|set| has_it(set))
+            .filter(|set| exists_at(set))
             .map(|set| &*set.master.broker)
             .collect();
     }
@@ -82,7 +89,7 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
         sets.iter()
             .filter_map(move |set| Some((&*set.master.broker, set.topics.get(name)?)))
     };
-    let mut names = Vec::from_iter(names(sets, |set| &set.topics));
+    let mut names = Vec::from_iter(names_in_any_set(sets, |set| &set.topics));
     names.retain(|name| {
         !sets
             .iter()
@@ -94,7 +101,7 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
     let orders = cx.all(&names, |name| cx.admin.order_config(name)).await;
     let mut section = Section::new();
     for (&name, order) in names.iter().zip(orders) {
-        let mut settings = agreed(
+        let mut settings = common_settings(
             cx,
             &format!("topic {name}"),
             copies(name).map(|(_, topic)| of_topic(topic)),
@@ -133,11 +140,11 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
 
 fn groups(cx: &Context, sets: &[SetState]) -> Section {
     let mut section = Section::new();
-    for name in names(sets, |set| &set.groups) {
+    for name in names_in_any_set(sets, |set| &set.groups) {
         if name::is_system_group(name) || name::BUILT_IN_GROUPS.contains(&name.as_str()) {
             continue;
         }
-        let mut settings = agreed(
+        let mut settings = common_settings(
             cx,
             &format!("group {name}"),
             sets.iter()
@@ -180,36 +187,36 @@ async fn filters(
         section.insert(name.clone(), module(name, version.version).await?);
     }
     for attached in sets.iter().flat_map(|set| &set.filters.attached) {
-        let own = &attached.attachment;
+        let attachment = &attached.attachment;
         let is_same = |other: &FilterAttachment| {
-            other.hash == own.hash
-                && other.parameters == own.parameters
-                && other.on_error == own.on_error
+            other.hash == attachment.hash
+                && other.parameters == attachment.parameters
+                && other.on_error == attachment.on_error
         };
         if !sets
             .iter()
-            .filter_map(|set| set.attachment(&own.group, &own.topic))
+            .filter_map(|set| set.attachment(&attachment.group, &attachment.topic))
             .all(is_same)
         {
             cx.reach.warn(format!(
                 "the filter of {} for {} differs between sets, and is left out",
-                own.group, own.topic
+                attachment.group, attachment.topic
             ));
             continue;
         }
-        let mut entry = match own.expression() {
+        let mut entry = match attachment.expression() {
             Some(expression) => json!({ "where": expression }),
-            None => json!({ "filter": own.name, "parameters": own.parameters }),
+            None => json!({ "filter": attachment.name, "parameters": attachment.parameters }),
         };
-        entry["onError"] = json!(own.on_error);
-        if own.expression().is_none()
+        entry["onError"] = json!(attachment.on_error);
+        if attachment.expression().is_none()
             && newest
-                .get(&own.name)
-                .is_none_or(|newest| newest.hash != own.hash)
+                .get(&attachment.name)
+                .is_none_or(|newest| newest.hash != attachment.hash)
         {
-            entry["pinned"] = module(&own.name, own.version).await?;
+            entry["pinned"] = module(&attachment.name, attachment.version).await?;
         }
-        groups.entry(own.group.clone()).or_default()["filters"][&own.topic] = entry;
+        groups.entry(attachment.group.clone()).or_default()["filters"][&attachment.topic] = entry;
     }
     Ok(section)
 }
@@ -217,7 +224,7 @@ async fn filters(
 fn users(cx: &Context, sets: &[SetState]) -> Section {
     let mut section = Section::new();
     let mut variables = BTreeSet::new();
-    for name in names(sets, |set| &set.access.users) {
+    for name in names_in_any_set(sets, |set| &set.access.users) {
         if !sets.iter().all(|set| set.access.users.contains_key(name)) {
             cx.reach.warn(format!(
                 "not every set has user {name}: if it was deleted, remove it from the file"
@@ -233,7 +240,7 @@ fn users(cx: &Context, sets: &[SetState]) -> Section {
             );
             Some(settings)
         });
-        let mut entry = json!(agreed(cx, &format!("user {name}"), copies));
+        let mut entry = json!(common_settings(cx, &format!("user {name}"), copies));
         let mut variable = format!(
             "PASSWORD_{}",
             name.to_ascii_uppercase()
@@ -266,7 +273,7 @@ fn policies(acl: &AclInfo) -> Value {
 }
 
 fn quotas(cx: &Context, sets: &[SetState]) -> Section {
-    let entries = names(sets, |set| &set.access.quotas)
+    let entries = names_in_any_set(sets, |set| &set.access.quotas)
         .into_iter()
         .map(|name| {
             let copies = sets
@@ -275,7 +282,7 @@ fn quotas(cx: &Context, sets: &[SetState]) -> Section {
                 .map(|quotas| of_attributes(Some(quotas)));
             (
                 name.clone(),
-                json!(agreed(cx, &format!("account {name}"), copies)),
+                json!(common_settings(cx, &format!("account {name}"), copies)),
             )
         });
     entries.collect()

@@ -1,4 +1,6 @@
-//! Plans the section `filters`, and the filters of groups. A module is known by its hash, so a repeat makes no new version.
+//! Plans the changes for the `filters` section of a cluster file (the YAML that `mqadmin apply` reads), and for the
+//! filters attached to its groups. A WebAssembly module is identified by its hash, so applying a file again deploys no
+//! new version. A "set" is a broker set: a master and its slaves.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use serde_json::json;
 
 use super::format::{Attachment, ClusterFile, Module};
 use super::plan::{Plan, Request};
-use super::source::Source;
+use super::source::SourceFile;
 use super::state::SetState;
 use crate::commands::minimq::wasm::{check_module, read_module};
 use crate::connection::context::Context;
@@ -29,7 +31,7 @@ const MAX_NAME_LEN: usize = 64;
 struct Planner<'p> {
     plan: &'p mut Plan,
     sets: &'p [SetState],
-    source: &'p Source,
+    source: &'p SourceFile,
     /// The versions that every set has once the plan is carried out.
     planned: Vec<FilterVersion>,
 }
@@ -38,7 +40,7 @@ pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
     sets: &[SetState],
-    source: &Source,
+    source: &SourceFile,
     file: &ClusterFile,
 ) {
     let mut planner = Planner {
@@ -55,21 +57,27 @@ pub(super) async fn plan(
                 .map(move |(topic, attachment)| (group, topic, attachment))
         })
     };
-    // Pinned modules come first, so that a filter's own becomes its newest version.
+    // Deploy the modules that single groups pin first, so that the module in the `filters` section becomes the newest
+    // version.
     let mut pinned = BTreeMap::new();
     for (group, topic, entry) in attachments() {
         if let (Some(name), Some(module)) = (&entry.filter, &entry.pinned) {
             pinned.insert(
                 (group, topic),
-                planner.declare(&["groups", group, "filters", topic, "pinned"], name, module),
+                planner.plan_declared_module(
+                    &["groups", group, "filters", topic, "pinned"],
+                    name,
+                    module,
+                ),
             );
         }
     }
-    let declared = BTreeMap::from_iter(
-        file.filters
-            .iter()
-            .map(|(name, module)| (name, planner.declare(&["filters", name], name, module))),
-    );
+    let declared = BTreeMap::from_iter(file.filters.iter().map(|(name, module)| {
+        (
+            name,
+            planner.plan_declared_module(&["filters", name], name, module),
+        )
+    }));
     for (group, topic, entry) in attachments() {
         let path = ["groups", group, "filters", topic];
         let is_known = file.topics.contains_key(topic)
@@ -77,7 +85,7 @@ pub(super) async fn plan(
                 set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
             });
         if !is_known || topic.starts_with(RETRY_PREFIX) {
-            planner.plan.mistake(
+            planner.plan.add_error(
                 &path,
                 "must be a topic of the file or of the cluster, and no retry topic",
             );
@@ -85,7 +93,7 @@ pub(super) async fn plan(
         if is_system_group(group)
             || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group.as_str())
         {
-            planner.plan.mistake(
+            planner.plan.add_error(
                 &path,
                 "tools and servers read as this group: use one of your own",
             );
@@ -97,7 +105,7 @@ pub(super) async fn plan(
         let in_use = current().filter(|attachment| attachment.name == new.name);
         let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
         let mut base = in_use.unwrap_or(&new).clone();
-        // The error policy also outlasts a switch to another filter.
+        // The error policy is kept even when the group switches to another filter.
         if let Some(before) = current().max_by_key(|attachment| attachment.attached_timestamp) {
             base.on_error.clone_from(&before.on_error);
         }
@@ -110,7 +118,7 @@ pub(super) async fn plan(
                 warn_of_mismatches(cx, expression, group, topic).await;
             }
             base.parameters = new.parameters;
-            planner.attach(&path, base, entry, FilterVersion::default());
+            planner.plan_attach(&path, base, entry, FilterVersion::default());
             continue;
         }
         let version = match pinned.get(&(group, topic)).or(declared.get(&base.name)) {
@@ -120,11 +128,11 @@ pub(super) async fn plan(
                     &path,
                     cx.admin.filter_module(&base.name, base.version).await,
                 );
-                deployed.map(|(_, module)| planner.deploy(&base.name, &module))
+                deployed.map(|(_, module)| planner.plan_deploy(&base.name, &module))
             }
         };
         if let Some(version) = version {
-            planner.attach(&path, base, entry, version);
+            planner.plan_attach(&path, base, entry, version);
         }
     }
 }
@@ -154,7 +162,7 @@ impl Planner<'_> {
                 Some(FilterAttachment::of_expression(expression, group, topic))
             }
             _ => {
-                self.plan.mistake(
+                self.plan.add_error(
                     path,
                     "give either filter or where. Only a filter has parameters, or is pinned",
                 );
@@ -163,35 +171,42 @@ impl Planner<'_> {
         }
     }
 
-    fn declare(&mut self, path: &[&str], name: &str, entry: &Module) -> Option<FilterVersion> {
+    /// Validates a module that the file declares at `path`, and plans its deployment. Returns `None`, with an error in
+    /// the plan, if the module cannot be loaded or is invalid.
+    fn plan_declared_module(
+        &mut self,
+        path: &[&str],
+        name: &str,
+        entry: &Module,
+    ) -> Option<FilterVersion> {
         if !(1..=MAX_NAME_LEN).contains(&name.len())
             || !name
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
         {
-            self.plan.mistake(
+            self.plan.add_error(
                 path,
                 format!("a filter's name has up to {MAX_NAME_LEN} letters, digits, - and _"),
             );
         }
-        let module = self.plan.check(path, load(self.source, entry))?;
-        let count = self.plan.changes.len();
-        let version = self.deploy(name, &module);
-        if self.plan.changes.len() > count {
+        let module = self.plan.check(path, load_module(self.source, entry))?;
+        let changes_before = self.plan.changes.len();
+        let version = self.plan_deploy(name, &module);
+        if self.plan.changes.len() > changes_before {
             self.plan.check(path, check_module(name, &module))?;
         }
         Some(version)
     }
 
-    fn deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
-        let mut wanted = FilterVersion::default();
-        name.clone_into(&mut wanted.name);
-        wanted.hash = to_hex(digest(&SHA256, module).as_ref());
-        wanted.version = self.number_of(name, &wanted.hash);
-        if self.planned.contains(&wanted) {
-            return wanted;
+    fn plan_deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
+        let mut desired = FilterVersion::default();
+        name.clone_into(&mut desired.name);
+        desired.hash = to_hex(digest(&SHA256, module).as_ref());
+        desired.version = self.version_number_for(name, &desired.hash);
+        if self.planned.contains(&desired) {
+            return desired;
         }
-        let version = wanted.version;
+        let version = desired.version;
         for set in self.sets {
             if !set
                 .filters
@@ -204,7 +219,7 @@ impl Planner<'_> {
                     version,
                     module: module.clone(),
                 };
-                self.plan.change(
+                self.plan.add_change(
                     Some(set),
                     format!("filter {name}@{version}"),
                     None,
@@ -213,12 +228,12 @@ impl Planner<'_> {
                 );
             }
         }
-        self.planned.push(wanted.clone());
-        wanted
+        self.planned.push(desired.clone());
+        desired
     }
 
-    /// A version number that stands only for this module, or else the next one.
-    fn number_of(&self, name: &str, hash: &str) -> i32 {
+    /// The highest version number that refers to this module wherever it exists, or else the next unused number.
+    fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets
             .iter()
@@ -237,17 +252,19 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    fn attach(
+    fn plan_attach(
         &mut self,
         path: &[&str],
         mut after: FilterAttachment,
         entry: &Attachment,
         version: FilterVersion,
     ) {
-        // Several versions may have this module.
+        // Several versions may have the same module. Keep the attached version if its hash is right at all sets.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
-                .is_some_and(|own| own.filter() == after.filter() && own.hash == version.hash)
+                .is_some_and(|attached| {
+                    attached.filter() == after.filter() && attached.hash == version.hash
+                })
         };
         if !self.sets.iter().all(is_current) {
             after.version = version.version;
@@ -256,7 +273,7 @@ impl Planner<'_> {
         after.parameters = entry.parameters.clone().unwrap_or(after.parameters);
         after.on_error = entry.on_error.clone().unwrap_or(after.on_error);
         if !FilterAttachment::ON_ERROR.contains(&&*after.on_error) {
-            self.plan.mistake(
+            self.plan.add_error(
                 &[path, &["onError"]].concat(),
                 format!("must be one of {}", FilterAttachment::ON_ERROR.join(", ")),
             );
@@ -267,12 +284,12 @@ impl Planner<'_> {
             if set.topics.contains_key(topic)
                 && before.is_none_or(|before| may_drop_more(before, &after))
             {
-                self.plan.loss(
+                self.plan.add_loss(
                     path,
                     "the filter may drop messages that the group would get now",
                 );
             }
-            self.plan.change(
+            self.plan.add_change(
                 Some(set),
                 format!("filter of {group} for {topic}"),
                 before.map(settings),
@@ -301,7 +318,7 @@ fn settings(attachment: &FilterAttachment) -> Settings {
     settings
 }
 
-fn load(source: &Source, entry: &Module) -> Result<Bytes, Failure> {
+fn load_module(source: &SourceFile, entry: &Module) -> Result<Bytes, Failure> {
     match (&entry.module, &entry.base64) {
         (Some(path), None) => read_module(&source.resolve(path).to_string_lossy()),
         (None, Some(text)) => BASE64_STANDARD

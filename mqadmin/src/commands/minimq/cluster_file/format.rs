@@ -1,4 +1,5 @@
-//! The keys of a cluster file. What is `None` stays as the cluster has it.
+//! The schema of a cluster file: the YAML description of topics, groups, filters, users and quotas that `mqadmin apply`
+//! reads. A field that is `None` keeps the cluster's current value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ pub(super) struct ClusterFile {
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) filters: BTreeMap<String, Module>,
     pub(super) users: BTreeMap<String, User>,
-    /// By account.
+    /// Quotas by account name.
     pub(super) quotas: BTreeMap<String, Attributes>,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Group {
     pub(super) notify_consumer_ids_changed_enable: Option<bool>,
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
-    /// By topic.
+    /// The filters attached to this group, by topic.
     pub(super) filters: BTreeMap<String, Attachment>,
 }
 
@@ -76,7 +77,8 @@ pub(super) struct Attachment {
     pub(super) filter: Option<String>,
     #[serde(rename = "where")]
     pub(super) expression: Option<String>,
-    /// For a group that uses another module than the filter's entry. Version numbers differ from cluster to cluster.
+    /// The module that this group uses, if it is not the one in the `filters` section. It is given as a module because
+    /// version numbers differ between clusters.
     pub(super) pinned: Option<Module>,
     pub(super) parameters: Option<BTreeMap<String, String>>,
     pub(super) on_error: Option<String>,

@@ -1,4 +1,5 @@
-//! Plans the section `groups`, without their filters.
+//! Plans the changes that make each broker set (a master and its slaves) match the `groups` section of a cluster file,
+//! the YAML that `mqadmin apply` reads. The filters of groups are planned separately.
 
 use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
 use minimq_protocol::internal::attributes::Owner;
@@ -14,7 +15,7 @@ use crate::operations::risks::Risk;
 use crate::operations::topics::signed_changes;
 use crate::queries::settings::of_group;
 
-/// The name is a part of the name of the retry topic.
+/// A group's name must fit into the name of its retry topic.
 const MAX_NAME_LEN: usize = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
 
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &Group) {
@@ -25,7 +26,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         &entry.attributes,
     );
     let default = FullGroup::from(SubscriptionGroupConfig::new(name));
-    let model = sets
+    let template = sets
         .iter()
         .find_map(|set| set.groups.get(name))
         .unwrap_or(&default);
@@ -37,7 +38,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
     }
     for set in plan.chosen_sets(&["groups", name, "sets"], chosen, sets) {
         let before = set.groups.get(name);
-        let base = before.unwrap_or(model);
+        let base = before.unwrap_or(template);
         let mut after = update.applied_to(base.clone());
         after
             .extras
@@ -45,11 +46,11 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             .get_or_insert_default()
             .extend(attributes.clone());
         if let Err(error) = check_group(&after) {
-            plan.mistake(&["groups", name, error.key()], error);
+            plan.add_error(&["groups", name, error.key()], error);
         }
         for risk in Risk::of_group(Some(base), &after) {
             let path = [&["groups", name], risk.keys()].concat();
-            plan.risk(cx, &format!("group {name}"), &path, &risk);
+            plan.add_risk(cx, &format!("group {name}"), &path, &risk);
         }
         let mut settings = of_group(&after);
         if before.is_none() {
@@ -57,7 +58,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             settings.retain(|key, value| defaults.get(key) != Some(value));
             plan.check(&["groups", name], name::check_group(name));
             if name.len() > MAX_NAME_LEN {
-                plan.mistake(
+                plan.add_error(
                     &["groups", name],
                     format!("a name has at most {MAX_NAME_LEN} bytes"),
                 );
@@ -67,7 +68,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             before.and_then(|group| group.extras.attributes.as_ref()),
             after.extras.attributes,
         );
-        plan.change(
+        plan.add_change(
             Some(set),
             format!("group {name}"),
             before.map(of_group),
@@ -79,7 +80,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
 
 fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'static> {
     if let Some(minutes @ ..0) = entry.consume_timeout_minute {
-        plan.mistake(
+        plan.add_error(
             &["groups", name, "consumeTimeoutMinute"],
             format!("is {minutes}, it must be at least 0"),
         );

@@ -1,5 +1,7 @@
-//! A cluster as a YAML file. `diff` and `apply` read the file (`source`, `format`) and the cluster (`state`), and make a `plan` from
-//! both, section by section. `apply` sends it (`requests`), and plans again to see that nothing is left.
+//! `mqadmin export`, `diff` and `apply`: declarative configuration with a cluster file, a YAML description of topics,
+//! groups, filters, users and quotas. `diff` and `apply` read the file and the state of each broker set (a master and
+//! its slaves), and plan the changes section by section. `apply` sends them, then plans again to verify that no
+//! difference is left.
 
 mod export;
 mod filters;
@@ -21,7 +23,7 @@ use serde_json::json;
 
 use self::format::ClusterFile;
 use self::plan::{Change, Plan, Request};
-use self::source::Source;
+use self::source::SourceFile;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::scaling::resize::resize_to;
@@ -87,7 +89,11 @@ async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     Ok(Report::new(document).paragraph(&text))
 }
 
-async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Result<Plan, Failure> {
+async fn make_plan(
+    cx: &Context,
+    source: &SourceFile,
+    cluster: &ClusterArgs,
+) -> Result<Plan, Failure> {
     let file: ClusterFile = source.parse()?;
     let state = state::read(cx, cluster.name.as_deref(), Some(&file)).await?;
     let sets = &state.sets;
@@ -95,7 +101,7 @@ async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Resu
         catalog: state.catalog.clone(),
         ..Plan::default()
     };
-    // A changed topic takes several requests to plan.
+    // Planning a changed topic takes several requests, so topics are planned concurrently.
     let entries = Vec::from_iter(&file.topics);
     let parts = cx.all(&entries, |(name, entry)| async {
         let mut part = Plan::default();
@@ -113,24 +119,24 @@ async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Resu
         users::plan(cx, &mut plan, sets, name, entry);
     }
     users::plan_quotas(&mut plan, sets, &file);
-    // One of these may change the password with which the requests are signed.
+    // Update users last: an update may change the password with which our requests are signed.
     plan.changes
         .sort_by_key(|change| matches!(change.request, Request::UpdateUser(_)));
-    source.refuse(
-        &plan.mistakes,
+    source.fail_if_any(
+        &plan.errors,
         &format!(
             "the file has {}:",
-            text::count(plan.mistakes.len(), "mistake")
+            text::count(plan.errors.len(), "mistake")
         ),
     )?;
     Ok(plan)
 }
 
 async fn diff(cx: &Context, args: &FileArgs) -> Outcome {
-    let source = Source::read(&args.path)?;
+    let source = SourceFile::read(&args.path)?;
     let plan = make_plan(cx, &source, &args.cluster).await?;
     let losses = source.describe(&plan.losses);
-    Ok(report(&Vec::from_iter(&plan.changes), "to make")
+    Ok(changes_report(&Vec::from_iter(&plan.changes), "to make")
         .lines(
             losses
                 .iter()
@@ -143,10 +149,10 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     if cx.dry_run {
         return diff(cx, args).await;
     }
-    let source = Source::read(&args.path)?;
+    let source = SourceFile::read(&args.path)?;
     let plan = make_plan(cx, &source, &args.cluster).await?;
     if !allow_loss {
-        source.refuse(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
+        source.fail_if_any(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
     }
     if let Some(catalog) = &plan.catalog {
         for (topic, planned) in &plan.resizes {
@@ -154,16 +160,16 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
         }
     }
     let mut sent = requests::send(cx, &plan).await;
-    if sent.failures.is_empty() && !sent.done.is_empty() {
+    if sent.failures.is_empty() && !sent.applied.is_empty() {
         sent.failures = match make_plan(cx, &source, &args.cluster).await {
-            Ok(left) => left
+            Ok(remaining) => remaining
                 .changes
                 .iter()
                 .map(|change| {
                     format!(
                         "{} at {} still differs from the file",
                         change.subject,
-                        change.place()
+                        change.target_name()
                     )
                 })
                 .collect(),
@@ -173,42 +179,48 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
             )],
         };
     }
-    Ok(report(&sent.done, "made")
+    Ok(changes_report(&sent.applied, "made")
         .wrap_json(|changes| json!({ "changes": changes, "losses": source.describe(&plan.losses) }))
         .missing(sent.failures))
 }
 
-/// Equal changes at several sets share a line.
-fn report(changes: &[&Change], state: &str) -> Report {
-    let mut places = BTreeMap::<_, Vec<_>>::new();
+/// Lists the changes. Identical changes at several sets share a line. `summary_suffix` follows the count in the last
+/// line.
+fn changes_report(changes: &[&Change], summary_suffix: &str) -> Report {
+    let mut targets_by_change = BTreeMap::<_, Vec<_>>::new();
     for change in changes {
-        places
+        targets_by_change
             .entry((&change.subject, change.is_new, &change.details))
             .or_default()
-            .push(change.place());
+            .push(change.target_name());
     }
-    places.values_mut().for_each(|sets| sets.sort_unstable());
+    targets_by_change
+        .values_mut()
+        .for_each(|sets| sets.sort_unstable());
     let mut report = Report::default();
     let mut json = Vec::new();
-    for (&(subject, is_new, details), places) in &places {
+    for (&(subject, is_new, details), targets) in &targets_by_change {
         let sign = if is_new { '+' } else { '~' };
         let colon = if details.is_empty() { "" } else { ": " };
         report = report.line(format!(
             "{sign} {subject} at {}{colon}{}",
-            places.join(", "),
+            targets.join(", "),
             details.join(", ")
         ));
-        json.push(json!({ "subject": subject, "new": is_new, "at": places, "details": details }));
+        json.push(json!({ "subject": subject, "new": is_new, "at": targets, "details": details }));
     }
     report
-        .line(format!("{} {state}", text::count(places.len(), "change")))
+        .line(format!(
+            "{} {summary_suffix}",
+            text::count(targets_by_change.len(), "change")
+        ))
         .with_json(json.into())
 }
 
 /// Does what `mqadmin apply -f` does, and returns its warnings.
 ///
 /// # Errors
-/// Why the cluster does not match the file.
+/// Returns the reason why the file could not be applied completely.
 pub async fn apply_file(
     path: &Path,
     name_servers: &str,

@@ -1,4 +1,5 @@
-//! The changes that make a cluster match a file, and what speaks against them.
+//! The plan of `mqadmin diff` and `apply`: the changes that make a cluster match a cluster file (its YAML description),
+//! the errors in that file, and the changes that may lose messages. A "set" is a broker set: a master and its slaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -9,7 +10,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 
-use super::source::Remark;
+use super::source::Diagnostic;
 use super::state::SetState;
 use crate::connection::context::Context;
 use crate::connection::context::Place;
@@ -21,17 +22,18 @@ use crate::queries::settings::{Settings, differing_keys, value_text};
 
 #[derive(Default)]
 pub(super) struct Plan {
-    /// In the order in which they are made.
+    /// The changes, in the order in which they are applied.
     pub(super) changes: Vec<Change>,
-    pub(super) mistakes: Vec<Remark>,
-    pub(super) losses: Vec<Remark>,
+    pub(super) errors: Vec<Diagnostic>,
+    /// Changes that may lose messages, and so need `--allow-loss`.
+    pub(super) losses: Vec<Diagnostic>,
     /// The ordered topics whose queues change. They are resized before any other change.
     pub(super) resizes: BTreeMap<String, Planned>,
     pub(super) catalog: Option<CatalogView>,
 }
 
 pub(super) struct Change {
-    /// `None` for the name servers.
+    /// The master of the set to change, or `None` for a change at the name servers.
     pub(super) master: Option<Place>,
     /// Such as `topic Orders`.
     pub(super) subject: String,
@@ -40,7 +42,8 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// Attributes are those that change, with their signs.
+/// The request that applies a change. It carries only the attributes that change, each key with RocketMQ's prefix `+`
+/// (set).
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {
@@ -64,7 +67,7 @@ pub(super) enum Request {
 }
 
 impl Change {
-    pub(super) fn place(&self) -> &str {
+    pub(super) fn target_name(&self) -> &str {
         self.master
             .as_ref()
             .map_or("the name servers", |master| &master.broker)
@@ -72,8 +75,8 @@ impl Change {
 }
 
 impl Plan {
-    /// Adds the request, unless the settings are there already.
-    pub(super) fn change(
+    /// Adds a change, unless `before` already equals `after`.
+    pub(super) fn add_change(
         &mut self,
         set: Option<&SetState>,
         subject: String,
@@ -109,26 +112,27 @@ impl Plan {
 
     pub(super) fn append(&mut self, part: Self) {
         self.changes.extend(part.changes);
-        self.mistakes.extend(part.mistakes);
+        self.errors.extend(part.errors);
         self.losses.extend(part.losses);
         self.resizes.extend(part.resizes);
     }
 
-    pub(super) fn mistake(&mut self, path: &[&str], text: impl Display) {
-        add_once(&mut self.mistakes, Remark::new(path, text));
+    pub(super) fn add_error(&mut self, path: &[&str], text: impl Display) {
+        add_once(&mut self.errors, Diagnostic::new(path, text));
     }
 
-    pub(super) fn loss(&mut self, path: &[&str], text: impl Display) {
-        add_once(&mut self.losses, Remark::new(path, text));
+    pub(super) fn add_loss(&mut self, path: &[&str], text: impl Display) {
+        add_once(&mut self.losses, Diagnostic::new(path, text));
     }
 
-    /// Notes an error as a mistake.
+    /// Returns the value of `result`, or records its error for the YAML key at `path`.
     pub(super) fn check<T>(&mut self, path: &[&str], result: Result<T, impl Display>) -> Option<T> {
-        result.map_err(|error| self.mistake(path, error)).ok()
+        result.map_err(|error| self.add_error(path, error)).ok()
     }
 
-    /// `path` leads to the cause. Returns what `apply` does about it.
-    pub(super) fn risk(
+    /// Records a risk as an error, a possible loss or a warning, and returns how `apply` reacts to it. `path` is the
+    /// YAML key that causes the risk.
+    pub(super) fn add_risk(
         &mut self,
         cx: &Context,
         subject: &str,
@@ -137,8 +141,8 @@ impl Plan {
     ) -> Reaction {
         let reaction = risk.reaction(Caller::Apply);
         match (reaction, risk) {
-            (Reaction::Refuse, Risk::IgnoredRetryPolicy) => self.mistake(path, risk),
-            (Reaction::Refuse, _) => self.loss(path, risk),
+            (Reaction::Refuse, Risk::IgnoredRetryPolicy) => self.add_error(path, risk),
+            (Reaction::Refuse, _) => self.add_loss(path, risk),
             (Reaction::Warn, _) => cx.reach.warn(format!("{subject}: {risk}")),
             (Reaction::Resize, _) => cx.reach.warn(format!(
                 "{subject} is ordered, so `apply` pauses its sends while it changes the queues"
@@ -147,7 +151,7 @@ impl Plan {
         reaction
     }
 
-    /// The valid attributes, as a broker stores them.
+    /// Returns the valid attributes, normalized as a broker stores them. Records an error for each invalid one.
     pub(super) fn checked_attributes(
         &mut self,
         path: &[&str],
@@ -182,7 +186,7 @@ impl Plan {
         );
         if chosen.is_empty() || names.is_some_and(|names| names.len() > chosen.len()) {
             let known = Vec::from_iter(sets.iter().map(|set| &*set.master.broker));
-            self.mistake(
+            self.add_error(
                 path,
                 format!("must name one or more of {}", known.join(", ")),
             );
@@ -191,9 +195,9 @@ impl Plan {
     }
 }
 
-/// Several sets give the same remark.
-fn add_once(remarks: &mut Vec<Remark>, remark: Remark) {
-    if !remarks.contains(&remark) {
-        remarks.push(remark);
+/// Skips duplicates, which arise when several sets have the same problem.
+fn add_once(diagnostics: &mut Vec<Diagnostic>, diagnostic: Diagnostic) {
+    if !diagnostics.contains(&diagnostic) {
+        diagnostics.push(diagnostic);
     }
 }

@@ -1,4 +1,6 @@
-//! Sends the changes of a plan.
+//! Sends the changes that `mqadmin apply` has planned to masters and name servers. Without a catalog (the cluster-wide
+//! store of settings), the master of each broker set gets its own requests. With one, a change is sent once, to a
+//! master that proposes it to the catalog.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -22,28 +24,30 @@ use crate::operations::order_config;
 use crate::operations::topics::changes_text;
 use crate::queries::placements::has_placements;
 
-/// A broker syncs its journal and registers once for each request, so topics and groups go in lists.
+/// Maximum number of topics or groups in one request. They are batched because a broker fsyncs its journal and
+/// registers with the name servers once per request.
 const MAX_BATCH: usize = 250;
-/// For a list, and for a module that the broker's filter servers compile.
+/// Timeout for a batch, and for a request that makes the broker's filter servers compile a module.
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
-const ROUTE_POLL: Duration = Duration::from_millis(20);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
-pub(super) struct Sent<'c> {
-    pub(super) done: Vec<&'c Change>,
+pub(super) struct SendOutcome<'c> {
+    pub(super) applied: Vec<&'c Change>,
     pub(super) failures: Vec<String>,
     /// The master that has made the last change.
-    last_asked: &'c str,
+    last_master_addr: &'c str,
 }
 
-/// One request, and the changes that it makes. With a catalog, those are the equal changes of several sets.
+/// One request and the changes that it applies. With a catalog, one request covers the identical changes of several
+/// sets.
 struct Step<'c> {
-    /// The master that is asked. Empty for the name servers.
+    /// The address of the master that gets the request. Empty for the name servers.
     addr: &'c str,
     change: &'c Change,
-    repeats: Vec<&'c Change>,
-    /// The sets that get a topic's placement. Empty if the request names none.
+    duplicates: Vec<&'c Change>,
+    /// The sets that get the topic's queues. Empty if the request names no sets.
     sets: Vec<&'c str>,
 }
 
@@ -52,13 +56,13 @@ impl<'c> Step<'c> {
         Self {
             addr: change.master.as_ref().map_or("", |master| &master.addr),
             change,
-            repeats: Vec::new(),
+            duplicates: Vec::new(),
             sets: Vec::new(),
         }
     }
 }
 
-/// The steps of each master. Those of a catalog are together, under its proposer.
+/// Groups the steps by master address. All steps that go through the catalog are listed under its proposing master.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut indexes = BTreeMap::new();
@@ -87,7 +91,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             .entry((&change.subject, &change.details, placement))
             .or_insert(steps.len());
         match steps.get_mut(index) {
-            Some(step) => step.repeats.push(change),
+            Some(step) => step.duplicates.push(change),
             None => steps.push(Step::new(change)),
         }
         steps[index]
@@ -98,35 +102,41 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     by_master
 }
 
-/// A master stops at its first failure, because later changes may depend on that one.
-pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
-    let mut sent = Sent::default();
+/// Sends all changes. The steps of a master stop at the first failure, because later ones may depend on the failed one.
+pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
+    let mut sent = SendOutcome::default();
     for steps in steps_by_master(plan).values() {
         sent.send_in_order(cx, steps).await;
     }
-    if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.done.is_empty()) {
-        // The next plan finds the entries that stay pending.
+    if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
+        // Entries that are still pending are found when `apply` plans again.
         sent.failures.extend(
-            confirm(cx, &catalog.asking(sent.last_asked), Subject::Kinds(&[]))
-                .await
-                .missing,
+            confirm(
+                cx,
+                &catalog.asking(sent.last_master_addr),
+                Subject::Kinds(&[]),
+            )
+            .await
+            .missing,
         );
     }
-    let (of_sets, mut of_name_servers): (Vec<_>, Vec<_>) = plan
+    let (set_changes, mut name_server_changes): (Vec<_>, Vec<_>) = plan
         .changes
         .iter()
         .partition(|change| change.master.is_some());
-    // An order configuration must not name queues that a set lacks.
-    of_name_servers.retain(|order| {
+    // Store a topic's order configuration only if the topic was changed at all sets: it must not name queues that a set
+    // lacks.
+    name_server_changes.retain(|order| {
         let is_of_topic = |change: &&&Change| change.subject == order.subject;
-        of_sets.iter().filter(is_of_topic).count() == sent.done.iter().filter(is_of_topic).count()
+        set_changes.iter().filter(is_of_topic).count()
+            == sent.applied.iter().filter(is_of_topic).count()
     });
     sent.send_in_order(
         cx,
-        &Vec::from_iter(of_name_servers.into_iter().map(Step::new)),
+        &Vec::from_iter(name_server_changes.into_iter().map(Step::new)),
     )
     .await;
-    if tokio::time::timeout(ROUTE_TIMEOUT, wait_for_routes(cx, &sent.done))
+    if tokio::time::timeout(ROUTE_TIMEOUT, wait_for_routes(cx, &sent.applied))
         .await
         .is_err()
     {
@@ -136,7 +146,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
     sent
 }
 
-/// Brokers register new topics after they have answered.
+/// Waits until the new topics have routes. A broker registers a topic only after it has answered the request.
 async fn wait_for_routes(cx: &Context, done: &[&Change]) {
     let at_running_sets = done.iter().filter(|change| {
         change
@@ -145,26 +155,26 @@ async fn wait_for_routes(cx: &Context, done: &[&Change]) {
             .is_some_and(|master| !master.addr.is_empty())
     });
     let new = at_running_sets.filter_map(|change| match &change.request {
-        Request::Topic(topic) if change.is_new => Some((change.place(), &topic.topic_name)),
+        Request::Topic(topic) if change.is_new => Some((change.target_name(), &topic.topic_name)),
         _ => None,
     });
-    for (set, last) in BTreeMap::from_iter(new) {
+    for (set, last_topic) in BTreeMap::from_iter(new) {
         while !cx
             .admin
-            .topic_route(last)
+            .topic_route(last_topic)
             .await
             .is_ok_and(|route| route.each_broker().any(|(name, _)| name == set))
         {
-            tokio::time::sleep(ROUTE_POLL).await;
+            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
         }
     }
 }
 
-impl<'c> Sent<'c> {
+impl<'c> SendOutcome<'c> {
     fn record(&mut self, step: &Step<'c>) {
-        self.last_asked = step.addr;
-        self.done.push(step.change);
-        self.done.extend(&step.repeats);
+        self.last_master_addr = step.addr;
+        self.applied.push(step.change);
+        self.applied.extend(&step.duplicates);
     }
 
     async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
@@ -172,18 +182,18 @@ impl<'c> Sent<'c> {
             discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
         });
         for batch in kinds.flat_map(|kind| kind.chunks(MAX_BATCH)) {
-            if let Some(list) = as_list(batch)
+            if let Some(list) = batch_request(batch)
                 && call(cx, batch[0].addr, list).await.is_ok()
             {
                 batch.iter().for_each(|step| self.record(step));
                 continue;
             }
-            // Single requests also show which entry of a list is refused.
+            // Fall back to single requests, which also show which entry of a batch is refused.
             for step @ Step { change, .. } in batch {
                 if let Err(failure) = send_one(cx, step).await {
                     self.failures.push(format!(
                         "stopped at {} with {}: {}",
-                        change.place(),
+                        change.target_name(),
                         change.subject,
                         failure.describe()
                     ));
@@ -195,7 +205,7 @@ impl<'c> Sent<'c> {
     }
 }
 
-fn as_list(batch: &[Step<'_>]) -> Option<Command> {
+fn batch_request(batch: &[Step<'_>]) -> Option<Command> {
     let mut topics = Vec::new();
     let mut groups = Vec::new();
     for Step { change, .. } in batch {
@@ -239,7 +249,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
             order_config::store(cx, topic, value.as_deref()).await?
         }
         Request::Group(group) => admin.create_full_group(addr, group).await?,
-        // The client's own functions for filters change all clusters.
+        // Send a raw request: the client's methods for filters would change all clusters.
         Request::Deploy {
             name,
             version,

@@ -1,4 +1,5 @@
-//! The text of a cluster file, and the lines of its keys.
+//! Reads and parses a cluster file (the YAML that `mqadmin apply` reads) within limits on size and depth, and finds the
+//! line numbers of its keys for error messages.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -13,27 +14,27 @@ use serde::de::{
 
 use crate::failure::{Failure, cannot};
 
-/// Finding a line takes a pass over the file.
+/// Maximum number of diagnostics printed. Finding the line of each takes a pass over the file.
 const MAX_LISTED: usize = 20;
-/// Sections and their entries may be empty. What lies deeper is a setting.
+/// Values up to this depth (sections and their entries) may be empty. Deeper ones are settings, which need a value.
 const ENTRY_DEPTH: usize = 2;
-/// Also for the keys and values after all aliases are replaced.
+/// Maximum size of the file, and of its keys and values after YAML aliases are expanded.
 const MAX_BYTES: usize = 16 << 20;
-/// After all aliases are replaced.
+/// Maximum number of values after YAML aliases are expanded.
 const MAX_VALUES: usize = 1_000_000;
 const MAX_DEPTH: usize = 32;
 /// The parser's time grows with the square of the open brackets, so they are counted first. Some may be in comments or strings.
 const MAX_OPEN_BRACKETS: usize = 256;
 
-/// What is to be said about a key.
+/// An error or warning about a key of the file.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Remark {
-    /// The keys and list indexes that lead to it.
+pub(super) struct Diagnostic {
+    /// The map keys and list indexes that lead to the key.
     path: Vec<String>,
     text: String,
 }
 
-impl Remark {
+impl Diagnostic {
     pub(super) fn new(path: &[&str], text: impl fmt::Display) -> Self {
         Self {
             path: path.iter().map(|&key| key.to_owned()).collect(),
@@ -42,25 +43,25 @@ impl Remark {
     }
 }
 
-pub(super) struct Source {
+pub(super) struct SourceFile {
     path: PathBuf,
     text: String,
 }
 
-impl Source {
+impl SourceFile {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let shown = path.display();
+        let display_path = path.display();
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
-            .map_err(cannot("read", &shown))?;
+            .map_err(cannot("read", &display_path))?;
         if bytes.len() > MAX_BYTES {
-            return Err(Failure::Refused(format!("{shown}: {}", too_large())));
+            return Err(Failure::Refused(format!("{display_path}: {}", too_large())));
         }
         let text = user_text::read(&bytes)
-            .map_err(|error| Failure::Refused(format!("{shown}: {error}")))?;
+            .map_err(|error| Failure::Refused(format!("{display_path}: {error}")))?;
         if has_too_many_open_brackets(&text) {
-            return Err(Failure::Refused(format!("{shown}: {}", too_deep())));
+            return Err(Failure::Refused(format!("{display_path}: {}", too_deep())));
         }
         Ok(Self {
             path: path.to_owned(),
@@ -68,7 +69,7 @@ impl Source {
         })
     }
 
-    /// A path that the file names.
+    /// Resolves a path relative to the folder of the cluster file.
     pub(super) fn resolve(&self, path: &str) -> PathBuf {
         self.path.with_file_name("").join(path)
     }
@@ -79,13 +80,13 @@ impl Source {
             .map_err(|error| {
                 Failure::Refused(format!(
                     "{}: {error}{}",
-                    self.place_of(Some(&error)),
+                    self.file_and_line(Some(&error)),
                     self.hint().unwrap_or_default()
                 ))
             })
     }
 
-    /// The parser does not name these causes.
+    /// Looks for common causes of syntax errors that the parser's message does not name.
     fn hint(&self) -> Option<String> {
         self.text
             .lines()
@@ -101,42 +102,46 @@ impl Source {
             })
     }
 
-    /// A line for each of the first remarks.
-    pub(super) fn describe(&self, remarks: &[Remark]) -> Vec<String> {
-        let listed = remarks
+    /// Formats the first `MAX_LISTED` diagnostics, each with its file name and line number.
+    pub(super) fn describe(&self, diagnostics: &[Diagnostic]) -> Vec<String> {
+        let listed = diagnostics
             .iter()
             .take(MAX_LISTED)
-            .map(|Remark { path, text }| {
-                // A key that the file omits has the line of its entry.
+            .map(|Diagnostic { path, text }| {
+                // For a key that the file omits, use the line of its nearest parent.
                 let found = (1..=path.len())
                     .rev()
                     .find_map(|len| self.walk(&path[..len]).err());
                 format!(
                     "{}: {}: {text}",
-                    self.place_of(found.as_ref()),
+                    self.file_and_line(found.as_ref()),
                     path.join(".")
                 )
             });
         listed
             .chain(
-                (remarks.len() > MAX_LISTED)
-                    .then(|| format!("and {} more", remarks.len() - MAX_LISTED)),
+                (diagnostics.len() > MAX_LISTED)
+                    .then(|| format!("and {} more", diagnostics.len() - MAX_LISTED)),
             )
             .collect()
     }
 
-    /// Fails if there is a remark.
-    pub(super) fn refuse(&self, remarks: &[Remark], reason: &str) -> Result<(), Failure> {
-        if remarks.is_empty() {
+    /// Fails with `reason` and the diagnostics, if there are any.
+    pub(super) fn fail_if_any(
+        &self,
+        diagnostics: &[Diagnostic],
+        reason: &str,
+    ) -> Result<(), Failure> {
+        if diagnostics.is_empty() {
             return Ok(());
         }
         Err(Failure::Refused(format!(
             "{reason}\n{}",
-            self.describe(remarks).join("\n")
+            self.describe(diagnostics).join("\n")
         )))
     }
 
-    fn place_of(&self, error: Option<&serde_yaml_ng::Error>) -> String {
+    fn file_and_line(&self, error: Option<&serde_yaml_ng::Error>) -> String {
         match error.and_then(serde_yaml_ng::Error::location) {
             Some(location) => format!("{}:{}", self.path.display(), location.line()),
             None => self.path.display().to_string(),
@@ -147,7 +152,7 @@ impl Source {
         let walk = Walk {
             stop_at,
             depth: 0,
-            size: &Size::default(),
+            size: &ExpandedSize::default(),
         };
         walk.deserialize(serde_yaml_ng::Deserializer::from_str(&self.text))
     }
@@ -178,9 +183,9 @@ fn has_too_many_open_brackets(text: &str) -> bool {
     })
 }
 
-/// What a walk has seen so far. The parser repeats the content of an anchor at each alias.
+/// The size of what a walk has visited so far. The parser repeats the content of an anchor at each alias.
 #[derive(Default)]
-struct Size {
+struct ExpandedSize {
     values: Cell<usize>,
     bytes: Cell<usize>,
 }
@@ -193,16 +198,19 @@ fn add_within<E: Error>(sum: &Cell<usize>, more: usize, limit: usize) -> Result<
     Ok(())
 }
 
-/// Fails at a limit, at a duplicate key, at a setting without a value, and at the key `stop_at`: the parser tells positions only in errors.
+/// A serde visitor that validates the document. It fails at an exceeded limit, a duplicate key, or a setting without a
+/// value.
+/// It also fails on purpose at the key path `stop_at`, to find that key's line: the parser reports positions only in
+/// errors.
 #[derive(Clone, Copy)]
 struct Walk<'p> {
     stop_at: &'p [String],
     depth: usize,
-    size: &'p Size,
+    size: &'p ExpandedSize,
 }
 
 impl Walk<'_> {
-    fn below(self, key: &str) -> Self {
+    fn child(self, key: &str) -> Self {
         let stop_at = match self.stop_at {
             [first, rest @ ..] if first == key => rest,
             _ => &[],
@@ -262,7 +270,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let mut index = 0usize;
         while list
-            .next_element_seed(self.below(&index.to_string()))?
+            .next_element_seed(self.child(&index.to_string()))?
             .is_some()
         {
             index += 1;
@@ -271,22 +279,23 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut refused = BTreeSet::new();
+        let mut forbidden_keys = BTreeSet::new();
         if let [key] = self.stop_at {
-            refused.insert(key.clone());
+            forbidden_keys.insert(key.clone());
         }
-        while let Some(key) = map.next_key_seed(KeyOutside(&refused))? {
+        while let Some(key) = map.next_key_seed(UniqueKey(&forbidden_keys))? {
             add_within(&self.size.bytes, key.len(), MAX_BYTES)?;
-            map.next_value_seed(self.below(&key))?;
-            refused.insert(key);
+            map.next_value_seed(self.child(&key))?;
+            forbidden_keys.insert(key);
         }
         Ok(())
     }
 }
 
-struct KeyOutside<'k>(&'k BTreeSet<String>);
+/// Deserializes a map key, and fails if it is in the given set.
+struct UniqueKey<'k>(&'k BTreeSet<String>);
 
-impl<'de> DeserializeSeed<'de> for KeyOutside<'_> {
+impl<'de> DeserializeSeed<'de> for UniqueKey<'_> {
     type Value = String;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
@@ -294,7 +303,7 @@ impl<'de> DeserializeSeed<'de> for KeyOutside<'_> {
     }
 }
 
-impl Visitor<'_> for KeyOutside<'_> {
+impl Visitor<'_> for UniqueKey<'_> {
     type Value = String;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,4 +1,6 @@
-//! What the masters of a cluster have now.
+//! Reads the current topics, groups, filters, users and quotas from the master of each broker set (a master and its
+//! slaves). `mqadmin export` prints this state; `diff` and `apply` compare it with a cluster file. The catalog, if the
+//! cluster has one, is its cluster-wide store of settings.
 
 use std::collections::BTreeMap;
 
@@ -25,23 +27,23 @@ pub(super) struct ClusterState {
 
 #[derive(Clone)]
 pub(super) struct SetState {
-    /// Has no address if the set is down.
+    /// The address is empty if the set is down.
     pub(super) master: Place,
     pub(super) topics: BTreeMap<String, FullTopic>,
     pub(super) groups: BTreeMap<String, FullGroup>,
     pub(super) filters: DeployedFilters,
-    pub(super) access: Access,
-    /// The longest `reserve.time` of a broker without an archive, if the account may see its keys.
-    pub(super) max_hours: Option<i64>,
+    pub(super) access: AccessState,
+    /// The limit for a topic's `reserve.time`. `None` if the broker has an archive, or its settings cannot be read.
+    pub(super) max_retention_hours: Option<i64>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Access {
-    pub(super) has_users: bool,
+pub(super) struct AccessState {
+    pub(super) authentication_enabled: bool,
     pub(super) has_acl_file: bool,
-    /// With passwords only for a file that names users, and only if the account may see them.
+    /// Passwords are included only if the cluster file names users and our account may see them.
     pub(super) users: BTreeMap<String, UserInfo>,
-    /// By subject.
+    /// Policies by subject, such as `User:alice`.
     pub(super) acls: BTreeMap<String, AclInfo>,
     pub(super) quotas: BTreeMap<String, Attributes>,
 }
@@ -55,7 +57,7 @@ impl ClusterState {
     }
 
     /// Whether a drain or a resize has given this set's share of a topic to other sets.
-    pub(super) fn is_leaving(&self, set: &SetState, topic: &str) -> bool {
+    pub(super) fn is_topic_leaving(&self, set: &SetState, topic: &str) -> bool {
         let write_queues =
             |set: &SetState| set.topics.get(topic).map(|topic| topic.write_queue_nums);
         self.catalog.is_some()
@@ -63,16 +65,18 @@ impl ClusterState {
             && self.sets.iter().any(|other| write_queues(other) > Some(0))
     }
 
-    /// For an export: the queues that are only read to their end say nothing about the topic.
+    /// Removes each topic from the sets that it is leaving. Those queues are only being drained, so an export must not
+    /// describe them.
     pub(super) fn forget_leaving_topics(&mut self) {
         for index in 0..self.sets.len() {
             let mut topics = self.sets[index].topics.clone();
-            topics.retain(|name, _| !self.is_leaving(&self.sets[index], name));
+            topics.retain(|name, _| !self.is_topic_leaving(&self.sets[index], name));
             self.sets[index].topics = topics;
         }
     }
 
-    /// Adds the sets that are down. They will have the catalog's placements, and otherwise what any running set has.
+    /// Adds the sets that are down. Their topics come from the catalog, and everything else is copied from a running
+    /// set.
     async fn add_stopped_sets(&mut self, cx: &Context, file: &ClusterFile) -> Result<(), Error> {
         let Some(catalog) = &self.catalog else {
             return Ok(());
@@ -83,7 +87,7 @@ impl ClusterState {
                 .iter()
                 .filter(|(_, set)| set.master().is_none() && !set.is_retired()),
         );
-        let Some(model) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
+        let Some(template) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
             return Ok(());
         };
         let names = Vec::from_iter(
@@ -102,13 +106,13 @@ impl ClusterState {
                 master: Place {
                     broker: set.clone(),
                     addr: String::new(),
-                    ..model.master.clone()
+                    ..template.master.clone()
                 },
                 topics: topics
                     .map(|topic| (topic.topic_name.clone(), topic.clone()))
                     .collect(),
-                max_hours: None,
-                ..model.clone()
+                max_retention_hours: None,
+                ..template.clone()
             });
         }
         Ok(())
@@ -151,7 +155,7 @@ pub(super) async fn read(
             cx.reach.forget(catalog.sets.keys());
         }
     }
-    // What only the absent set has would seem new, and be created without its settings.
+    // A topic or group that only an unreachable set has would look new, and be created without its settings.
     if masters.is_empty() || cx.reach.unreached_count() > 0 {
         return Err(Failure::Unreached(
             "a cluster file needs the master of every set".to_owned(),
@@ -176,8 +180,8 @@ pub(super) async fn read(
             topics: list_with(cx, addr, topics.map(String::as_str)).await?,
             groups,
             filters: filters.remove(&master.broker).unwrap_or_default(),
-            access: access(cx, addr, file).await?,
-            max_hours: max_hours(cx, addr).await,
+            access: read_access(cx, addr, file).await?,
+            max_retention_hours: read_max_retention_hours(cx, addr).await,
             master,
         });
     }
@@ -221,26 +225,31 @@ async fn filters_by_set(
         .collect())
 }
 
-async fn max_hours(cx: &Context, addr: &str) -> Option<i64> {
+async fn read_max_retention_hours(cx: &Context, addr: &str) -> Option<i64> {
     let status = cx.admin.archive_status(addr, None).await.ok()?;
-    let keys = config(cx, addr).await.ok()?;
-    keys.get("fileReservedTime")
+    let settings = config(cx, addr).await.ok()?;
+    settings
+        .get("fileReservedTime")
         .filter(|_| status.location.is_none())?
         .parse()
         .ok()
 }
 
-async fn access(cx: &Context, addr: &str, file: Option<&ClusterFile>) -> Result<Access, Error> {
-    let mut access = Access::default();
+async fn read_access(
+    cx: &Context,
+    addr: &str,
+    file: Option<&ClusterFile>,
+) -> Result<AccessState, Error> {
+    let mut access = AccessState::default();
     if file.is_some_and(|file| file.users.is_empty() && file.quotas.is_empty()) {
         return Ok(access);
     }
-    let keys = config(cx, addr).await?;
-    let is_on = |key| keys.get(key).is_some_and(|value| value == "true");
-    access.has_users = is_on("authenticationEnabled");
+    let settings = config(cx, addr).await?;
+    let is_on = |key| settings.get(key).is_some_and(|value| value == "true");
+    access.authentication_enabled = is_on("authenticationEnabled");
     access.has_acl_file = is_on("aclEnable");
     access.quotas = account_quotas(cx, addr).await?;
-    if access.has_users {
+    if access.authentication_enabled {
         let mut users = cx.admin.users(addr, None).await?;
         if file.is_some_and(|file| !file.users.is_empty()) {
             users = cx.admin.users_with_passwords(addr).await.unwrap_or(users);

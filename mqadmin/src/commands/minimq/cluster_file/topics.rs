@@ -1,4 +1,6 @@
-//! Plans the section `topics`.
+//! Plans the changes that make each broker set (a master and its slaves) match the `topics` section of a cluster file,
+//! the YAML that `mqadmin apply` reads. Also reports changes that may lose messages, and keeps the name servers'
+//! configuration of ordered topics up to date.
 
 use std::slice;
 use std::sync::Arc;
@@ -30,13 +32,13 @@ pub(super) async fn plan(
     entry: &Topic,
 ) -> Result<(), Failure> {
     let sets = &state.sets;
-    check(plan, sets, name, entry);
+    validate_entry(plan, sets, name, entry);
     let attributes = plan.checked_attributes(
         &["topics", name, "attributes"],
         Owner::Topic,
         &entry.attributes,
     );
-    let model = sets.iter().find_map(|set| set.topics.get(name));
+    let template = sets.iter().find_map(|set| set.topics.get(name));
     let mut planned = Planned::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
@@ -47,7 +49,7 @@ pub(super) async fn plan(
     };
     let mut chosen = chosen_sets(plan, state, name, entry);
     if entry.sets.is_none()
-        && model.is_some()
+        && template.is_some()
         && chosen.iter().any(|set| !set.topics.contains_key(name))
         && let Some(catalog) = catalog
         && cx
@@ -56,35 +58,37 @@ pub(super) async fn plan(
             .await?
             .is_some()
     {
-        // A repeat must not undo a resize, nor move keys to a new set.
+        // Applying the file again must not undo a resize, nor move message keys to a newly added set.
         chosen.retain(|set| set.topics.contains_key(name));
         cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
     }
     for set in chosen {
         let before = set.topics.get(name);
-        let mut after = applied(
+        let mut after = apply_entry(
             entry,
             &attributes,
             before
-                .or(model)
+                .or(template)
                 .cloned()
                 .unwrap_or_else(|| new_topic(name).into()),
         );
         if let Some(max) = set
-            .max_hours
+            .max_retention_hours
             .filter(|max| reserve_hours(&after) > Some(*max))
         {
-            plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
+            plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
         }
         let is_named = entry.sets.is_some() && state.is_active(set);
-        if let Some(before) = before.filter(|_| !is_named && state.is_leaving(set, name)) {
+        if let Some(before) = before.filter(|_| !is_named && state.is_topic_leaving(set, name)) {
             let queues = Arc::make_mut(&mut after.base);
             queues.read_queue_nums = before.read_queue_nums;
             queues.write_queue_nums = 0;
         }
         is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
         planned.insert(id_of(set), (*after.base).clone());
-        if (after.write_queue_nums > 0 || !state.is_leaving(set, name)) && state.is_active(set) {
+        if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
+            && state.is_active(set)
+        {
             write_queues.insert(&*set.master.broker, after.write_queue_nums);
         }
         let settings = of_topic(&after);
@@ -93,9 +97,9 @@ pub(super) async fn plan(
             after.extras.attributes,
         );
         if let Err(error) = check_topic(&after) {
-            plan.mistake(&path_of(name, entry, &[error.key()]), error);
+            plan.add_error(&path_of(name, entry, &[error.key()]), error);
         }
-        plan.change(
+        plan.add_change(
             Some(set),
             format!("topic {name}"),
             before.map(of_topic),
@@ -117,17 +121,17 @@ pub(super) async fn plan(
     };
     for risk in change.risks(cx).await {
         let path = path_of(name, entry, risk.keys());
-        if plan.risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
+        if plan.add_risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
             plan.resizes.insert(name.to_owned(), planned.clone());
         }
     }
-    if entry.order.is_some() || model.is_some() && is_resized {
+    if entry.order.is_some() || template.is_some() && is_resized {
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
 }
 
-/// Leaves out the sets that cannot get the topic.
+/// The sets that the entry names (by default all), without those that cannot take the topic.
 fn chosen_sets<'s>(
     plan: &mut Plan,
     state: &'s ClusterState,
@@ -147,7 +151,7 @@ fn chosen_sets<'s>(
         .first()
         .filter(|_| entry.sets.is_some() || chosen.is_empty())
     {
-        plan.mistake(
+        plan.add_error(
             &path,
             format!(
                 "{} takes no new topics: `mqadmin cluster status` shows its state",
@@ -158,27 +162,27 @@ fn chosen_sets<'s>(
     chosen
 }
 
-fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
+fn validate_entry(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
     plan.check(&["topics", name], name::check_topic(name));
     if sets
         .iter()
         .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
     {
-        plan.mistake(
+        plan.add_error(
             &["topics", name],
             "brokers keep this topic for themselves: choose another name",
         );
     }
 
     if entry.queues.is_some() && entry.read_queue_nums.or(entry.write_queue_nums).is_some() {
-        plan.mistake(
+        plan.add_error(
             &["topics", name, "queues"],
             "give either queues, or readQueueNums and writeQueueNums",
         );
     }
 }
 
-fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
+fn apply_entry(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
     let update = TopicUpdate {
         read_queues: entry.read_queue_nums.or(entry.queues),
         write_queues: entry.write_queue_nums.or(entry.queues),
@@ -196,7 +200,7 @@ fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> Full
     topic
 }
 
-/// Where the file has a setting.
+/// The YAML path of a topic's setting, for error messages.
 fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     match keys {
         ["readQueueNums" | "writeQueueNums"] if entry.queues.is_some() => {
@@ -206,16 +210,17 @@ fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     }
 }
 
-/// An order configuration follows the queues of its topic. Other sets keep their parts.
+/// Plans the topic's order configuration (its queue count at each set, stored at the name servers) to match
+/// `write_queues`. The counts of other sets are kept.
 async fn plan_order(
     cx: &Context,
     plan: &mut Plan,
     name: &str,
-    wanted: Option<bool>,
+    requested_order: Option<bool>,
     write_queues: WriteQueues<'_>,
 ) -> Result<(), Failure> {
     let before = cx.admin.order_config(name).await?;
-    let value = wanted.unwrap_or(before.is_some()).then(|| {
+    let value = requested_order.unwrap_or(before.is_some()).then(|| {
         with_queues(
             before.as_deref().unwrap_or_default(),
             write_queues,
@@ -226,7 +231,7 @@ async fn plan_order(
         cx.admin.check_name_server_access().await?;
     }
     if before.is_some() && value.is_none() {
-        plan.risk(
+        plan.add_risk(
             cx,
             &format!("topic {name}"),
             &["topics", name, "order"],
@@ -240,7 +245,7 @@ async fn plan_order(
                 .map(|value| ("orderConf".to_owned(), value.into())),
         )
     };
-    plan.change(
+    plan.add_change(
         None,
         format!("topic {name}"),
         Some(settings(&before)),

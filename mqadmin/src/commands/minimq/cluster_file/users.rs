@@ -1,5 +1,6 @@
-//! Plans the sections `users` and `quotas`. Each change of a user is tried on the brokers' own type, which checks it and settles its
-//! spelling.
+//! Plans the changes that make each broker set (a master and its slaves) match the `users` and `quotas` sections of a
+//! cluster file, the YAML that `mqadmin apply` reads. Each change of a user is first applied to a scratch `Users`
+//! table, the type that brokers use, which validates and normalizes it.
 
 use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -14,13 +15,13 @@ use crate::operations::topics::signed_changes;
 use crate::queries::settings::{Settings, of_attributes, of_user, policy_type};
 
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {
-    if let Some(set) = sets.iter().find(|set| !set.access.has_users) {
-        return plan.mistake(
+    if let Some(set) = sets.iter().find(|set| !set.access.authentication_enabled) {
+        return plan.add_error(
             &["users", name],
             format!("{}: {}", set.master.broker, UserError::switched_off()),
         );
     }
-    let model = sets.iter().find(|set| set.access.users.contains_key(name));
+    let set_with_user = sets.iter().find(|set| set.access.users.contains_key(name));
     let variable = entry.password_variable.as_ref();
     let password = variable.and_then(|variable| std::env::var(variable).ok());
     if let Some(variable) = variable.filter(|_| password.is_none()) {
@@ -29,7 +30,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         ));
     }
     for set in sets {
-        let base = model
+        let base = set_with_user
             .filter(|_| !set.access.users.contains_key(name))
             .unwrap_or(set);
         let mut user = base.access.users.get(name).cloned().unwrap_or_default();
@@ -37,14 +38,15 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         user.user_type = entry.user_type.clone().or(user.user_type);
         user.user_status = entry.user_status.clone().or(user.user_status);
         user.password = password.clone().or(user.password);
-        if let Some(trial) = plan_login(plan, set, user, variable) {
-            plan_policies(plan, set, base, name, entry, trial);
+        if let Some(scratch_users) = plan_user(plan, set, user, variable) {
+            plan_policies(plan, set, base, name, entry, scratch_users);
         }
     }
 }
 
-/// Returns a table that has only this user.
-fn plan_login(
+/// Plans the creation or update of a user, without policies. Returns a scratch table with only this user, or `None` if
+/// the user is invalid.
+fn plan_user(
     plan: &mut Plan,
     set: &SetState,
     user: UserInfo,
@@ -54,7 +56,7 @@ fn plan_login(
     let before = set.access.users.get(name);
     let path = ["users", name, "passwordVariable"];
     match (before, &user.password) {
-        (None, None) => plan.mistake(
+        (None, None) => plan.add_error(
             &path,
             format!(
                 "a new user needs a password: set {}",
@@ -62,17 +64,17 @@ fn plan_login(
             ),
         ),
         (Some(before), Some(_)) if before.password.is_none() => {
-            plan.mistake(&path, "only a Super user can compare passwords")
+            plan.add_error(&path, "only a Super user can compare passwords")
         }
         _ => {}
     }
-    let mut trial = Users::default();
+    let mut scratch_users = Users::default();
     let mut with_password = user.clone();
     with_password
         .password
         .get_or_insert_with(|| "unknown".to_owned());
-    plan.check(&["users", name], trial.create(&with_password, true))?;
-    let mut after = trial.get(name).ok()??;
+    plan.check(&["users", name], scratch_users.create(&with_password, true))?;
+    let mut after = scratch_users.get(name).ok()??;
     let mut old = before.map(of_user);
     let mut new = of_user(&after);
     if before.is_none_or(|before| before.password != user.password) {
@@ -87,18 +89,19 @@ fn plan_login(
     } else {
         Request::CreateUser(after)
     };
-    plan.change(Some(set), format!("user {name}"), old, &new, request);
-    Some(trial)
+    plan.add_change(Some(set), format!("user {name}"), old, &new, request);
+    Some(scratch_users)
 }
 
-/// `base` is the set whose policies the entries are added to: another one, if the user is new here.
+/// Plans the user's policies at `set`: the file's entries merged into the policies at `base`. `base` is `set` itself,
+/// unless only other sets have the user.
 fn plan_policies(
     plan: &mut Plan,
     set: &SetState,
     base: &SetState,
     name: &str,
     entry: &User,
-    mut trial: Users,
+    mut scratch_users: Users,
 ) {
     let mut acl = AclInfo::default();
     acl.subject = format!("User:{name}");
@@ -106,10 +109,10 @@ fn plan_policies(
         acl.policies = vec![policy_info(policy)];
         plan.check(
             &["users", name, "policies", &index.to_string(), "resource"],
-            trial.clone().merge_acl(&acl),
+            scratch_users.clone().merge_acl(&acl),
         );
     }
-    if !plan.mistakes.is_empty() {
+    if !plan.errors.is_empty() {
         return;
     }
     acl.policies = entry.policies.iter().map(policy_info).collect();
@@ -121,11 +124,11 @@ fn plan_policies(
         .chain([&acl])
         .filter(|part| !part.policies.is_empty())
     {
-        plan.check(&["users", name, "policies"], trial.merge_acl(part));
+        plan.check(&["users", name, "policies"], scratch_users.merge_acl(part));
     }
-    if let Ok(Some(after)) = trial.acl(&acl.subject) {
+    if let Ok(Some(after)) = scratch_users.acl(&acl.subject) {
         let before = set.access.acls.get(&acl.subject).map(policy_settings);
-        plan.change(
+        plan.add_change(
             Some(set),
             format!("policies of {name}"),
             before,
@@ -179,7 +182,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)
             {
-                plan.mistake(
+                plan.add_error(
                     &path,
                     format!("neither the file nor {} has this user", set.master.broker),
                 );
@@ -190,7 +193,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
                 account: account.clone(),
                 changes,
             };
-            plan.change(
+            plan.add_change(
                 Some(set),
                 format!("quotas of {account}"),
                 before.map(|before| of_attributes(Some(before))),
