@@ -1,5 +1,5 @@
-//! Information that only mini-MQ's brokers have: damaged records, members whose subscriptions differ, waiting pulls,
-//! and locks.
+//! Diagnostic commands that only mini-MQ's brokers support: they list corrupt records, consumers whose subscriptions
+//! differ from their group's, waiting long polls, and queue locks.
 
 use clap::Args;
 use minimq_protocol::body::MessageQueue;
@@ -19,28 +19,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
         danger: None,
-        run: &Run::of(damaged),
+        run: &Run::of(list_corrupt_records),
     },
     CommandSpec {
         name: "mixedSubscriptions",
         about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
         danger: None,
-        run: &Run::of(mixed),
+        run: &Run::of(list_mixed_subscriptions),
     },
     CommandSpec {
         name: "heldPulls",
         about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
         danger: None,
-        run: &Run::of(held),
+        run: &Run::of(list_long_polls),
     },
     CommandSpec {
         name: "queueLocks",
         about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
         danger: None,
-        run: &Run::of(locks),
+        run: &Run::of(list_locks),
     },
 ];
 
@@ -56,49 +56,49 @@ fn queue_json(queue: &MessageQueue) -> Value {
 }
 
 /// The items that brokers returned, each with the address of its broker.
-pub(crate) fn parts<A, T, I: IntoIterator<Item = T>>(
-    told: Vec<(&str, A)>,
-    of: impl Fn(A) -> I,
+pub(crate) fn flatten_answers<A, T, I: IntoIterator<Item = T>>(
+    answers: Vec<(&str, A)>,
+    items_of: impl Fn(A) -> I,
 ) -> Vec<(&str, T)> {
-    let parts = told
+    let items = answers
         .into_iter()
-        .flat_map(|(addr, answer)| of(answer).into_iter().map(move |part| (addr, part)));
-    parts.collect()
+        .flat_map(|(addr, answer)| items_of(answer).into_iter().map(move |item| (addr, item)));
+    items.collect()
 }
 
-async fn damaged(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, missing) = cx
         .each(&brokers, |addr| cx.admin.damaged_records(addr))
         .await?;
-    let records = parts(done, |list| list.records);
+    let records = flatten_answers(answers, |list| list.records);
     let report = Report::default().columns(
         &records,
         &[
             ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("#Offset", "from", |(_, one)| same(one.from)),
-            ("", "to", |(_, one)| same(one.to)),
-            ("#Bytes", "", |(_, one)| same(one.to - one.from)),
-            ("#Queue", "queue", |(_, one)| match &one.queue {
+            ("#Offset", "from", |(_, record)| same(record.from)),
+            ("", "to", |(_, record)| same(record.to)),
+            ("#Bytes", "", |(_, record)| same(record.to - record.from)),
+            ("#Queue", "queue", |(_, record)| match &record.queue {
                 Some(q) => shown(queue_json(q), format!("{}-{}", q.topic, q.queue_id)),
                 None => shown(Value::Null, "unknown"),
             }),
-            ("#Queue Offset", "queueOffset", |(_, one)| {
-                let offset = one.queue_offset;
+            ("#Queue Offset", "queueOffset", |(_, record)| {
+                let offset = record.queue_offset;
                 shown((offset >= 0).then_some(offset), offset)
             }),
-            ("#Reason", "reason", |(_, one)| same(&*one.reason)),
+            ("#Reason", "reason", |(_, record)| same(&*record.reason)),
         ],
     );
     Ok(report.missing(missing))
 }
 
-async fn mixed(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, missing) = cx
         .each(&brokers, |addr| cx.admin.mixed_subscriptions(addr))
         .await?;
-    let members = parts(done, |found| {
+    let members = flatten_answers(answers, |found| {
         let groups = found.groups.into_iter();
         groups.flat_map(|(group, members)| {
             members
@@ -111,21 +111,21 @@ async fn mixed(cx: &Context, args: &MastersArgs) -> Outcome {
         &[
             ("#Addr", "addr", |(addr, _)| same(*addr)),
             ("#Group", "group", |(_, (group, _))| same(&**group)),
-            ("#ClientId", "clientId", |(_, (_, one))| {
-                same(&*one.client_id)
+            ("#ClientId", "clientId", |(_, (_, member))| {
+                same(&*member.client_id)
             }),
-            ("#Topics", "topics", |(_, (_, one))| {
-                shown(one.topics.clone(), one.topics.join(", "))
+            ("#Topics", "topics", |(_, (_, member))| {
+                shown(member.topics.clone(), member.topics.join(", "))
             }),
         ],
     );
     Ok(report.missing(missing))
 }
 
-async fn held(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx.each(&brokers, |addr| cx.admin.held_pulls(addr)).await?;
-    let pulls = parts(done, |mut list| {
+    let (answers, missing) = cx.each(&brokers, |addr| cx.admin.held_pulls(addr)).await?;
+    let pulls = flatten_answers(answers, |mut list| {
         list.pulls.sort_by(|a, b| a.queue.cmp(&b.queue));
         list.pulls
     });
@@ -133,20 +133,22 @@ async fn held(cx: &Context, args: &MastersArgs) -> Outcome {
         &pulls,
         &[
             ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "queue", |(_, one)| same(queue_json(&one.queue))),
-            ("#Topic", "", |(_, one)| same(&*one.queue.topic)),
-            ("#QID", "", |(_, one)| same(one.queue.queue_id)),
-            ("#Count", "count", |(_, one)| same(one.count)),
-            ("#Longest(ms)", "longestMs", |(_, one)| same(one.longest_ms)),
+            ("", "queue", |(_, polls)| same(queue_json(&polls.queue))),
+            ("#Topic", "", |(_, polls)| same(&*polls.queue.topic)),
+            ("#QID", "", |(_, polls)| same(polls.queue.queue_id)),
+            ("#Count", "count", |(_, polls)| same(polls.count)),
+            ("#Longest(ms)", "longestMs", |(_, polls)| {
+                same(polls.longest_ms)
+            }),
         ],
     );
     Ok(report.missing(missing))
 }
 
-async fn locks(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx.each(&brokers, |addr| cx.admin.queue_locks(addr)).await?;
-    let locks = parts(done, |mut list| {
+    let (answers, missing) = cx.each(&brokers, |addr| cx.admin.queue_locks(addr)).await?;
+    let locks = flatten_answers(answers, |mut list| {
         list.locks.sort_by(|a, b| a.queue.cmp(&b.queue));
         list.locks
     });
@@ -154,13 +156,13 @@ async fn locks(cx: &Context, args: &MastersArgs) -> Outcome {
         &locks,
         &[
             ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "queue", |(_, one)| same(queue_json(&one.queue))),
-            ("#Topic", "", |(_, one)| same(&*one.queue.topic)),
-            ("#QID", "", |(_, one)| same(one.queue.queue_id)),
-            ("#Group", "group", |(_, one)| same(&*one.group)),
-            ("#ClientId", "clientId", |(_, one)| same(&*one.client_id)),
-            ("#Refreshed", "refreshed", |(_, one)| {
-                let time = one.refreshed_timestamp;
+            ("", "queue", |(_, lock)| same(queue_json(&lock.queue))),
+            ("#Topic", "", |(_, lock)| same(&*lock.queue.topic)),
+            ("#QID", "", |(_, lock)| same(lock.queue.queue_id)),
+            ("#Group", "group", |(_, lock)| same(&*lock.group)),
+            ("#ClientId", "clientId", |(_, lock)| same(&*lock.client_id)),
+            ("#Refreshed", "refreshed", |(_, lock)| {
+                let time = lock.refreshed_timestamp;
                 shown(time, text::time_or_na(time))
             }),
         ],

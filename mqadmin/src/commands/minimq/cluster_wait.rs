@@ -1,4 +1,4 @@
-//! Whether servers can do their jobs, as they say it themselves, and `clusterWait`, which waits until they can.
+//! `mqadmin clusterWait`: polls until enough brokers are registered and none of them reports a problem.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::queries::overview::{BrokerState, states_of};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterWait",
@@ -39,34 +39,34 @@ struct ClusterWaitArgs {
 
 async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
     let wait = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
-    let (until, seconds) = (Instant::now() + wait, wait.as_secs_f64());
+    let (deadline, seconds) = (Instant::now() + wait, wait.as_secs_f64());
     loop {
         match why_not_ready(cx, args, args.brokers).await {
             None => return Ok(Report::done("the brokers are ready")),
-            Some(why) if Instant::now() >= until => {
+            Some(why) if Instant::now() >= deadline => {
                 return Err(Failure::Refused(format!(
                     "not ready after {seconds} s: {why}"
                 )));
             }
-            Some(_) => tokio::time::sleep(PAUSE).await,
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, wanted: usize) -> Option<String> {
-    let places = match cx.places(args.cluster.as_deref()).await {
-        Ok(places) if places.len() >= wanted => places,
-        Ok(places) => {
+async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize) -> Option<String> {
+    let registered = match cx.places(args.cluster.as_deref()).await {
+        Ok(registered) if registered.len() >= min_brokers => registered,
+        Ok(registered) => {
             return Some(format!(
                 "{} of {} registered",
-                places.len(),
-                text::count_as(wanted, "broker is", "brokers are")
+                registered.len(),
+                text::count_as(min_brokers, "broker is", "brokers are")
             ));
         }
         Err(failure) => return Some(failure.describe()),
     };
-    let mut brokers = states_of(cx, places).await;
-    // A broker that refuses this account does answer.
+    let mut brokers = states_of(cx, registered).await;
+    // A broker that refuses our credentials is running, so it counts as ready.
     brokers.retain(|broker| broker.state != Health::NeedsAccount);
     brokers.iter().find_map(BrokerState::notice)
 }

@@ -1,4 +1,4 @@
-//! Tells a waiting user that a large module is being compiled.
+//! Prints progress messages while the user waits for a large WebAssembly filter module to compile.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -7,12 +7,13 @@ use crate::output::report::warn;
 use crate::output::text;
 
 /// Smaller modules compile in a moment.
-const LARGE_MODULE: usize = 1 << 20;
-/// A filter server that has compiled the module before answers within this time.
+const LARGE_MODULE_BYTES: usize = 1 << 20;
+/// Delay before the first message. A filter server that has compiled the module before answers sooner.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Writes lines to standard error until it is dropped. It has a thread, because a compilation in this process blocks the runtime.
+/// Prints progress to standard error until dropped. Uses its own thread, because a compilation in this process blocks
+/// the async runtime.
 pub(super) struct CompileProgress {
     _running: mpsc::Sender<()>,
 }
@@ -20,9 +21,9 @@ pub(super) struct CompileProgress {
 impl CompileProgress {
     pub(super) fn start(name: &str, bytes: usize) -> Self {
         let (running, ended) = mpsc::channel();
-        if bytes >= LARGE_MODULE {
+        if bytes >= LARGE_MODULE_BYTES {
             let module = format!("{name} ({})", text::size(bytes as u64));
-            // Without the thread, only the lines are missing.
+            // If the thread cannot be spawned, only the progress messages are lost.
             _ = std::thread::Builder::new().spawn(move || report(&module, &ended));
         }
         Self { _running: running }
@@ -30,9 +31,9 @@ impl CompileProgress {
 }
 
 fn report(module: &str, ended: &mpsc::Receiver<()>) {
-    let begun = Instant::now();
-    let lasts = |time| ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
-    if lasts(QUIET_TIME) {
+    let started = Instant::now();
+    let is_running_after = |time| ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+    if is_running_after(QUIET_TIME) {
         warn(&format!("compiling {module}"));
         if cfg!(debug_assertions) {
             warn(
@@ -40,10 +41,10 @@ fn report(module: &str, ended: &mpsc::Receiver<()>) {
             );
         }
     }
-    while lasts(INTERVAL) {
+    while is_running_after(INTERVAL) {
         warn(&format!(
             "still compiling after {} s",
-            begun.elapsed().as_secs()
+            started.elapsed().as_secs()
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! Scripts for shells that complete commands and options.
+//! Generates mqadmin's completion scripts for bash, zsh and fish.
 
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
@@ -8,11 +8,11 @@ use crate::output::report::Report;
 #[derive(Args)]
 pub(crate) struct CompletionArgs {
     /// bash, zsh or fish
-    #[arg(value_parser = shell)]
+    #[arg(value_parser = parse_shell)]
     shell: Shell,
 }
 
-fn shell(name: &str) -> Result<Shell, String> {
+fn parse_shell(name: &str) -> Result<Shell, String> {
     match name.trim().to_ascii_lowercase().parse() {
         Ok(shell @ (Shell::Bash | Shell::Zsh | Shell::Fish)) => Ok(shell),
         _ => Err(format!(
@@ -22,9 +22,9 @@ fn shell(name: &str) -> Result<Shell, String> {
 }
 
 pub(crate) fn script(args: &CompletionArgs, commands: impl Iterator<Item = Command>) -> Report {
-    let mut whole = Command::new("mqadmin").subcommands(commands);
+    let mut root = Command::new("mqadmin").subcommands(commands);
     let mut text = Vec::new();
-    generate(args.shell, &mut whole, "mqadmin", &mut text);
+    generate(args.shell, &mut root, "mqadmin", &mut text);
     let text = String::from_utf8_lossy(&text).into_owned();
     Report::new(serde_json::json!({ "shell": args.shell.to_string(), "script": text }))
         .paragraph(text.trim_end())

@@ -1,4 +1,5 @@
-//! Checks a configuration file with the program it is for, or compares the settings of a running cluster.
+//! `mqadmin configCheck`. Given a file, validates it by running the server program that it is for with `-t`. Without a
+//! file, compares the settings of the running brokers and reports inconsistencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -55,7 +56,7 @@ enum Role {
 }
 
 impl Role {
-    fn by_keys(file: &PropertiesFile) -> Self {
+    fn guess_from_keys(file: &PropertiesFile) -> Self {
         let has = |key| file.get(key).is_some();
         if has("connectWhichBroker") {
             Self::Filtersrv
@@ -71,17 +72,17 @@ fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
     let bytes = std::fs::read(path).map_err(cannot("read", path))?;
     let file = PropertiesFile::parse(&bytes)
         .map_err(|error| Failure::Refused(format!("{path}: {error}")))?;
-    let role = args.role.unwrap_or_else(|| Role::by_keys(&file));
+    let role = args.role.unwrap_or_else(|| Role::guess_from_keys(&file));
     let role = role.to_possible_value().unwrap_or_default();
     let role = role.get_name();
-    let program = beside(&format!("mq{role}"))?;
+    let program = sibling_program(&format!("mq{role}"))?;
     let output = Command::new(&program)
         .args(["-c", path, "-t"])
         .stdin(Stdio::null())
         .output()
         .map_err(cannot("run", program.display()))?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let warnings: Vec<&str> = said.lines().filter(|line| !line.is_empty()).collect();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let warnings: Vec<&str> = stderr.lines().filter(|line| !line.is_empty()).collect();
     if !output.status.success() {
         return Err(Failure::Refused(warnings.join("\n")));
     }
@@ -95,10 +96,10 @@ fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
 }
 
 /// A program in the same folder as this one.
-fn beside(name: &str) -> Result<PathBuf, Failure> {
-    let own = std::env::current_exe()
+fn sibling_program(name: &str) -> Result<PathBuf, Failure> {
+    let current_exe = std::env::current_exe()
         .map_err(|error| Failure::io("cannot find this program's folder", error))?;
-    let program = own.parent().unwrap_or(Path::new(".")).join(name);
+    let program = current_exe.parent().unwrap_or(Path::new(".")).join(name);
     if program.exists() {
         return Ok(program);
     }
@@ -109,7 +110,7 @@ fn beside(name: &str) -> Result<PathBuf, Failure> {
 }
 
 /// Settings that should be the same at all brokers of a cluster, and why.
-const ALIKE: &[(&str, &str)] = &[
+const MUST_MATCH: &[(&str, &str)] = &[
     (
         "messageDelayLevel",
         "a delayed message would wait for another time at each broker",
@@ -163,7 +164,7 @@ struct Finding {
     why: &'static str,
 }
 
-/// A broker's keys, and its flag [`NEEDS_NO_SLAVE`].
+/// A broker's settings, plus the flag [`NEEDS_NO_SLAVE`] from its runtime stats.
 async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap<String, String>> {
     let mut settings = config(cx, addr).await?;
     let mut stats = cx.admin.broker_runtime(addr).await.unwrap_or_default();
@@ -172,9 +173,9 @@ async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap
 }
 
 async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
-    let places = cx.members(args.cluster.as_deref()).await?;
+    let members = cx.members(args.cluster.as_deref()).await?;
     let (settings, missing) = cx
-        .each_place(&places, |place| settings_of(cx, &place.addr))
+        .each_place(&members, |member| settings_of(cx, &member.addr))
         .await;
     if settings.is_empty() {
         return Err(Failure::NotFound(format!(
@@ -185,13 +186,13 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let findings = findings(&settings);
     let json: Vec<_> = findings
         .iter()
-        .map(|one| json!({ "what": one.what, "why": one.why }))
+        .map(|finding| json!({ "what": finding.what, "why": finding.why }))
         .collect();
     let mut report = Report::new(json!({ "brokers": settings.len(), "findings": json }));
-    for one in &findings {
+    for finding in &findings {
         report = report
-            .painted(Colour::Yellow, &*one.what)
-            .line(format!("  {}", one.why));
+            .painted(Colour::Yellow, &*finding.what)
+            .line(format!("  {}", finding.why));
     }
     if findings.is_empty() {
         report = report.painted(
@@ -209,17 +210,17 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
     let mut found = Vec::new();
     let clusters: BTreeSet<&str> = settings
         .iter()
-        .map(|(place, _)| place.cluster.as_str())
+        .map(|(member, _)| member.cluster.as_str())
         .collect();
     for cluster in clusters {
-        for (key, why) in ALIKE {
+        for (key, why) in MUST_MATCH {
             let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-            let own = settings
+            let in_cluster = settings
                 .iter()
-                .filter(|(place, _)| place.cluster == cluster);
-            for (place, table) in own {
+                .filter(|(member, _)| member.cluster == cluster);
+            for (member, table) in in_cluster {
                 if let Some(value) = table.get(*key) {
-                    values.entry(value).or_default().push(&place.addr);
+                    values.entry(value).or_default().push(&member.addr);
                 }
             }
             if values.len() > 1 {
@@ -234,7 +235,7 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
             }
         }
     }
-    for (place, table) in settings {
+    for (member, table) in settings {
         let is = |key: &str, value: &str| {
             table
                 .get(key)
@@ -242,7 +243,7 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
         };
         let mut add = |what: String, why| {
             found.push(Finding {
-                what: format!("{}: {what}", place.addr),
+                what: format!("{}: {what}", member.addr),
                 why,
             })
         };
@@ -250,24 +251,24 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
             && !is(NEEDS_NO_SLAVE, "true")
             && !settings
                 .iter()
-                .any(|(other, _)| other.broker == place.broker && other.id != 0)
+                .any(|(other, _)| other.broker == member.broker && other.id != 0)
         {
             add(
                 "brokerRole=SYNC_MASTER and no slave is registered".to_owned(),
                 "every send is answered SLAVE_NOT_AVAILABLE; start a slave, or set ASYNC_MASTER",
             );
         }
-        if is("brokerRole", "SLAVE") != (place.id != 0) {
+        if is("brokerRole", "SLAVE") != (member.id != 0) {
             add(
                 format!(
                     "brokerRole={} and broker id {}",
                     table.get("brokerRole").cloned().unwrap_or_default(),
-                    place.id
+                    member.id
                 ),
                 "a master has id 0 and a slave another",
             );
         }
-        let ip = place.addr.rsplit_once(':').map_or("", |(host, _)| host);
+        let ip = member.addr.rsplit_once(':').map_or("", |(host, _)| host);
         if ["0.0.0.0", "[::]"].contains(&ip) {
             add(
                 "advertises an address that nobody can connect to".to_owned(),
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn differences_and_lonely_masters_are_found() {
-        let place = |broker: &str, id, addr: &str| Place {
+        let member = |broker: &str, id, addr: &str| Place {
             cluster: "C".to_owned(),
             broker: broker.to_owned(),
             id,
@@ -297,9 +298,9 @@ mod tests {
                 .collect()
         };
         let (a, b, s) = (
-            place("a", 0, "10.0.0.1:1"),
-            place("b", 0, "0.0.0.0:1"),
-            place("a", 1, "10.0.0.3:1"),
+            member("a", 0, "10.0.0.1:1"),
+            member("b", 0, "0.0.0.0:1"),
+            member("a", 1, "10.0.0.3:1"),
         );
         let settings = [
             (
@@ -317,7 +318,7 @@ mod tests {
         ];
         let texts: Vec<String> = findings(&settings)
             .into_iter()
-            .map(|one| one.what)
+            .map(|finding| finding.what)
             .collect();
         assert_eq!(
             texts,

@@ -1,4 +1,5 @@
-//! `consume`: copies the messages of a topic to a file or a pipe.
+//! `mqadmin consume`: copies the messages of a topic to a file or to standard output. With `-g` it consumes as that
+//! group and commits its offsets; otherwise it only reads the queues.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -23,9 +24,9 @@ use crate::queries::selection::{Content, Selection};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const DEFAULT_IDLE: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(200);
-/// For how long the last commit is repeated.
-const FAILOVER_TIME: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the final offset commit is retried, so that it can outlast a failover.
+const COMMIT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consume",
@@ -76,33 +77,33 @@ struct Output<'g> {
     path: Option<&'g str>,
     /// Opened for the first message, so that a command that fails at once leaves the old file.
     file: Option<std::io::BufWriter<std::fs::File>>,
-    each: Layout,
+    layout: Layout,
     written: u64,
-    most: u64,
+    max_messages: u64,
 }
 
 impl<'g> Output<'g> {
-    fn of(args: &'g ConsumeArgs, form: Form) -> Result<Self, Failure> {
+    fn from_args(args: &'g ConsumeArgs, form: Form) -> Result<Self, Failure> {
         let path = args.file.as_deref().filter(|path| *path != "-");
-        let each = match (args.each, form) {
+        let layout = match (args.each, form) {
             (Some(Layout::Text | Layout::Body), Form::Json) if path.is_none() => {
                 return Err(Failure::Usage(
                     "--each and --output json ask for different forms: give only one of them"
                         .to_owned(),
                 ));
             }
-            (Some(each), _) => each,
+            (Some(layout), _) => layout,
             (None, Form::Json) => Layout::Json,
             (None, Form::Text) => Layout::Text,
         };
         Ok(Self {
             path,
             file: None,
-            each,
+            layout,
             written: 0,
-            most: match args.max {
+            max_messages: match args.max {
                 0 => u64::MAX,
-                most => most,
+                max_messages => max_messages,
             },
         })
     }
@@ -116,13 +117,13 @@ impl<'g> Output<'g> {
     }
 
     fn is_full(&self) -> bool {
-        self.written >= self.most
+        self.written >= self.max_messages
     }
 
     fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
         let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
-        let mut bytes = match self.each {
+        let mut bytes = match self.layout {
             Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
             Layout::Body => message.body().to_vec(),
             Layout::Json => escaped(&message_json(message).to_string()),
@@ -138,7 +139,7 @@ impl<'g> Output<'g> {
             Some(file) => file
                 .write_all(&bytes)
                 .map_err(|error| Failure::io("cannot write the message", error)),
-            None if self.each == Layout::Body => std::io::stdout()
+            None if self.layout == Layout::Body => std::io::stdout()
                 .lock()
                 .write_all(&bytes)
                 .map_err(|_| Failure::ReaderGone),
@@ -183,7 +184,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
             )));
         }
     }
-    let mut output = Output::of(args, cx.form)?;
+    let mut output = Output::from_args(args, cx.form)?;
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     for set in route
@@ -209,7 +210,12 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     }
     if let Some(last) = args.last {
         let found = newest(cx, topic, &selection, last).await?;
-        for message in found.matches.iter().rev().take(output.most as usize) {
+        for message in found
+            .matches
+            .iter()
+            .rev()
+            .take(output.max_messages as usize)
+        {
             output.write(message)?;
         }
         return Ok(output
@@ -231,10 +237,11 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         }
         return Ok(output.finish()?.with_warnings(selection.take_warning()));
     };
-    consume_as(cx, args, group, &selection, output).await
+    consume_as_group(cx, args, group, &selection, output).await
 }
 
-/// Whether a group has had retries or dead letters. Other groups get no offsets in their empty retry topics.
+/// Whether a group has had retries or dead letters. Only then do we subscribe to its retry topic, so that no offsets
+/// are committed for an empty one.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
@@ -249,8 +256,9 @@ async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     false
 }
 
-/// All topics of a group share its retry queues. Stops at a retry that was not asked for, which the group would otherwise lose.
-async fn leave_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
+/// Pauses a retry queue at a message that this command does not select, and rewinds to it. All topics of a group share
+/// its retry queues, so committing past the message would lose it.
+async fn pause_at_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
     consumer.pause(std::slice::from_ref(retry.queue()))?;
     consumer.seek(retry.queue(), retry.queue_offset()).await?;
     warn(&format!(
@@ -261,7 +269,7 @@ async fn leave_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Fa
     Ok(())
 }
 
-async fn consume_as(
+async fn consume_as_group(
     cx: &Context,
     args: &ConsumeArgs,
     group: &str,
@@ -285,17 +293,19 @@ async fn consume_as(
         .subscribe(topic, filter)
         .auto_commit(false)
         .max_polled(1);
-    let retries = name::retry_topic(group);
-    if *topic != retries && *topic != name::dlq_topic(group) && has_failed_messages(cx, group).await
+    let retry_topic = name::retry_topic(group);
+    if *topic != retry_topic
+        && *topic != name::dlq_topic(group)
+        && has_failed_messages(cx, group).await
     {
-        builder = builder.subscribe(&retries, Filter::all());
+        builder = builder.subscribe(&retry_topic, Filter::all());
     }
     let consumer = builder.start().await?;
     let idle = match args.idle.unwrap_or(DEFAULT_IDLE) {
         Duration::ZERO => Duration::MAX,
         idle => idle,
     };
-    // Also after a failure the consumer must shut down, or its queue locks would block the next run.
+    // The consumer must shut down even after a failure, or its queue locks would block the next run.
     let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
     let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
@@ -325,40 +335,40 @@ async fn copy_until_idle(
     output: &mut Output<'_>,
     idle: Duration,
 ) -> Result<(), Failure> {
-    let mut last = Instant::now();
+    let mut last_activity = Instant::now();
     let mut failing_since = None;
     loop {
         let polled = if output.is_full() {
             Vec::new()
         } else {
-            consumer.poll(POLL).await?
+            consumer.poll(POLL_INTERVAL).await?
         };
         for message in polled {
             let is_selected = selection.keeps(&message);
             let is_retry = message.queue().topic != topic;
             if is_retry && !(is_selected && message.topic() == topic) {
-                leave_retry(consumer, &message).await?;
+                pause_at_retry(consumer, &message).await?;
             } else if is_selected {
                 output.write(&message)?;
             }
-            last = Instant::now();
+            last_activity = Instant::now();
         }
         // Commit only what was written.
         if let Some(file) = &mut output.file {
             file.flush()
                 .map_err(|error| Failure::io("cannot write the messages", error))?;
         }
-        let is_done = output.is_full() || last.elapsed() >= idle;
+        let is_done = output.is_full() || last_activity.elapsed() >= idle;
         match consumer.commit().await {
-            Ok(()) if failing_since.take().is_some() => last = Instant::now(),
+            Ok(()) if failing_since.take().is_some() => last_activity = Instant::now(),
             Ok(()) if is_done => return Ok(()),
             Ok(()) => {}
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(Instant::now);
-                if !error.is_retryable() || is_done && since.elapsed() > FAILOVER_TIME {
+                if !error.is_retryable() || is_done && since.elapsed() > COMMIT_RETRY_TIMEOUT {
                     return Err(error.into());
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Dead letters: lists those that are not handled, sends them to their group again, or discards them. Brokers remember which are
-//! handled.
+//! The commands that list, show, replay and discard a consumer group's dead letters. A dead letter is "handled" once it
+//! is replayed or discarded. Brokers record that, and these commands see only the unhandled ones.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -19,7 +19,7 @@ use crate::output::text;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Most characters of an error in a table.
+/// Maximum number of characters of an error in a table cell.
 const ERROR_WIDTH: usize = 120;
 const DEFAULT_MAX: usize = 100;
 
@@ -83,31 +83,31 @@ pub(crate) struct ShowArgs {
 }
 
 const COLUMNS: &[Column<Letter>] = &[
-    ("#Since", "stored", |one| {
-        shown(one.stored_ms, text::time_or_na(one.stored_ms))
+    ("#Since", "stored", |letter| {
+        shown(letter.stored_ms, text::time_or_na(letter.stored_ms))
     }),
-    ("#Message ID", "id", |one| {
-        shown(&*one.id, text::one_line(&one.id, usize::MAX))
+    ("#Message ID", "id", |letter| {
+        shown(&*letter.id, text::one_line(&letter.id, usize::MAX))
     }),
-    ("#Topic", "topic", |one| {
-        shown(&*one.topic, text::one_line(&one.topic, usize::MAX))
+    ("#Topic", "topic", |letter| {
+        shown(&*letter.topic, text::one_line(&letter.topic, usize::MAX))
     }),
-    ("#Tags", "tags", |one| {
-        let tag = one.tag.as_deref();
+    ("#Tags", "tags", |letter| {
+        let tag = letter.tag.as_deref();
         shown(tag, text::one_line(tag.unwrap_or_default(), usize::MAX))
     }),
-    ("#Keys", "keys", |one| {
-        let keys = text::one_line(&one.keys.join(" "), usize::MAX);
-        shown(one.keys.clone(), keys)
+    ("#Keys", "keys", |letter| {
+        let keys = text::one_line(&letter.keys.join(" "), usize::MAX);
+        shown(letter.keys.clone(), keys)
     }),
-    ("#Attempts", "attempts", |one| same(one.attempts)),
-    ("#Error", "error", |one| {
-        let error = one.error.as_deref();
+    ("#Attempts", "attempts", |letter| same(letter.attempts)),
+    ("#Error", "error", |letter| {
+        let error = letter.error.as_deref();
         shown(error, text::one_line(error.unwrap_or("-"), ERROR_WIDTH))
     }),
-    ("", "broker", |one| same(&*one.broker)),
-    ("", "queueOffset", |one| same(one.offset)),
-    ("", "offsetId", |one| same(&*one.offset_id)),
+    ("", "broker", |letter| same(&*letter.broker)),
+    ("", "queueOffset", |letter| same(letter.offset)),
+    ("", "offsetId", |letter| same(&*letter.offset_id)),
 ];
 
 pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
@@ -126,11 +126,11 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
         return Ok(Report::default().columns(&counts, columns).missing(missing));
     };
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
-    let all = DeadLetters::of(cx, group).await?;
-    let mut letters = all
-        .oldest(cx, selection, max + 1, &all.bar(), Letter::of)
+    let unhandled = DeadLetters::of(cx, group).await?;
+    let mut letters = unhandled
+        .oldest(cx, selection, max + 1, &unhandled.bar(), Letter::of)
         .await?;
-    let (total, more) = (all.count(), letters.len() > max);
+    let (total, more) = (unhandled.count(), letters.len() > max);
     letters.truncate(max);
     Ok(Report::default()
         .columns(&letters, COLUMNS)
@@ -138,22 +138,28 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
         )
         .line(summary(letters.len(), total, more))
-        .missing(all.missing))
+        .missing(unhandled.missing))
 }
 
-/// The oldest of the selected letters, in full.
+/// Prints the oldest of the selected dead letters with their bodies and properties.
 pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     let group = &args.group;
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
-    let all = DeadLetters::of(cx, group).await?;
+    let unhandled = DeadLetters::of(cx, group).await?;
     let selection = &args.selection;
-    let mut letters = all
-        .oldest(cx, selection, args.max + 1, &all.bar(), Delivery::clone)
+    let mut letters = unhandled
+        .oldest(
+            cx,
+            selection,
+            args.max + 1,
+            &unhandled.bar(),
+            Delivery::clone,
+        )
         .await?;
-    if letters.is_empty() && !selection.is_all() && all.missing.is_empty() {
-        return Err(all.none_matches(group));
+    if letters.is_empty() && !selection.is_all() && unhandled.missing.is_empty() {
+        return Err(unhandled.none_matches(group));
     }
-    let (total, more) = (all.count(), letters.len() > args.max);
+    let (total, more) = (unhandled.count(), letters.len() > args.max);
     letters.truncate(args.max);
     let messages = Vec::from_iter(letters.iter().map(message_json));
     let mut report =
@@ -168,7 +174,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
         ];
         let body = body_text(message.body()).into_owned();
         report = if dialect::is_plain() {
-            body_first(report, message, body, &facts)
+            add_terminal_details(report, message, body, &facts)
         } else {
             let facts = facts.map(|(label, value)| format!("{label:<20} {value}"));
             describe(report.lines(facts), message, body)
@@ -177,10 +183,10 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     }
     Ok(report
         .line(summary(letters.len(), total, more))
-        .missing(all.missing))
+        .missing(unhandled.missing))
 }
 
-fn body_first(
+fn add_terminal_details(
     report: Report,
     message: &Delivery,
     body: String,

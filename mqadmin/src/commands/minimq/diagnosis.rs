@@ -40,14 +40,14 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     } = look(cx, args.cluster.as_deref(), args.limits).await?;
     let json: Vec<_> = found
         .iter()
-        .map(|one| {
+        .map(|finding| {
             let mut json = json!({
-                "severity": match one.severity { Severity::Error => "error", Severity::Warning => "warning" },
-                "kind": one.kind, "what": one.what, "reason": one.reason, "remedy": one.remedy,
+                "severity": match finding.severity { Severity::Error => "error", Severity::Warning => "warning" },
+                "kind": finding.kind, "what": finding.what, "reason": finding.reason, "remedy": finding.remedy,
             });
-            if let Some(Blocker { queue, offset, id, keys }) = &one.blocker {
+            if let Some(Blocker { queue, offset, id, keys }) = &finding.blocker {
                 json["message"] = json!({
-                    "group": one.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
+                    "group": finding.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
                     "offset": offset, "id": id, "keys": keys,
                 });
             }
@@ -61,15 +61,18 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     };
     let report = report.with_json(json!({ "brokers": brokers, "findings": json }));
     let mut report = node_table::with_fields(report, &state);
-    for one in &found {
-        let (colour, mark) = match one.severity {
+    for finding in &found {
+        let (colour, label) = match finding.severity {
             Severity::Error => (Colour::Red, "ERROR"),
             Severity::Warning => (Colour::Yellow, "WARN"),
         };
         report = report
-            .painted(colour, format!("{mark} {}: {}", one.kind, one.what))
-            .line(format!("  why:    {}", one.reason))
-            .line(format!("  remedy: {}", one.remedy));
+            .painted(
+                colour,
+                format!("{label} {}: {}", finding.kind, finding.what),
+            )
+            .line(format!("  why:    {}", finding.reason))
+            .line(format!("  remedy: {}", finding.remedy));
     }
     if found.is_empty() {
         let checked = text::count(brokers, state.noun());
@@ -85,7 +88,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     }
     let errors = found
         .iter()
-        .filter(|one| one.severity == Severity::Error)
+        .filter(|finding| finding.severity == Severity::Error)
         .count();
     if errors > 0 && args.check {
         report = report.partly(format!("errors found: {errors}"));

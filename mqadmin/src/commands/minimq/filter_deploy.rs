@@ -1,4 +1,6 @@
-//! Deploys filters by name, attaches them to groups, and lists both.
+//! The commands for named message filters. Deploying stores a WebAssembly module at the brokers as the next version of
+//! a name. Attaching makes a consumer group receive only those messages of a topic that such a module, or a `--where`
+//! expression, keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -131,7 +133,7 @@ struct FilterAttachmentsArgs {
     group: Option<String>,
 }
 
-/// Name and version of `NAME@VERSION`. The version of `NAME` is 0.
+/// Splits `NAME@VERSION`. A bare `NAME` gives version 0, which means unspecified.
 pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
     let Some((name, version)) = filter.split_once('@') else {
         return Ok((filter, 0));
@@ -179,7 +181,7 @@ pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>
     Ok(parameters)
 }
 
-fn error_policy(policy: &str) -> String {
+fn describe_error_policy(policy: &str) -> String {
     let effect = match OnError::parse(policy) {
         _ if !dialect::is_plain() => return format!("on an error: {policy}"),
         OnError::Pass => "the group gets the message",
@@ -197,8 +199,10 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
 }
 
-/// Names the brokers, because name servers forget one that has been away for long.
-async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
+/// Waits until the change has spread through the catalog (the cluster-wide store of settings), if there is one, and
+/// reports it. The report names the changed brokers, because one that has been down for long is unknown to the name
+/// servers and cannot be reported as missed.
+async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
     let mut lagging = Vec::new();
     for catalog in cx
         .topology()
@@ -207,7 +211,7 @@ async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &st
         .unwrap_or_default()
     {
         if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
-            // The sets that were not reached get the change from the catalog.
+            // Broker sets that were not reached get the change from the catalog.
             change
                 .missed
                 .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
@@ -239,18 +243,18 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     let change = cx.admin.deploy_filter(name, module).await?;
     drop(progress);
     let line = format!("{name}@{} is deployed", change.version);
-    let report = changed(
+    let report = change_report(
         cx,
         change,
         &line,
         "`mqadmin filter attach` gives that broker the version later",
     )
     .await;
-    Ok(report.lines(displaced(cx, &before).await))
+    Ok(report.lines(evicted_versions_line(cx, &before).await))
 }
 
 /// A line that names the versions which brokers have deleted since `before`.
-async fn displaced(cx: &Context, before: &ClusterFilters) -> Option<String> {
+async fn evicted_versions_line(cx: &Context, before: &ClusterFilters) -> Option<String> {
     let now = cx
         .admin
         .deployed_filters()
@@ -265,8 +269,8 @@ async fn displaced(cx: &Context, before: &ClusterFilters) -> Option<String> {
     (!names.is_empty()).then(|| format!("deleted to make room: {}", names.join(", ")))
 }
 
-/// The attachment as the command line gives it, without its policy.
-fn wanted(args: &FilterAttachArgs) -> Result<FilterAttachment, Failure> {
+/// The attachment as the command line gives it, without its error policy.
+fn requested_attachment(args: &FilterAttachArgs) -> Result<FilterAttachment, Failure> {
     let (group, topic) = (&args.group, &args.topic);
     if let Some(condition) = &args.condition {
         return Ok(FilterAttachment::of_expression(
@@ -293,16 +297,16 @@ fn wanted(args: &FilterAttachArgs) -> Result<FilterAttachment, Failure> {
 
 async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
-    let mut attachment = wanted(args)?;
+    let mut attachment = requested_attachment(args)?;
     // A mistyped topic would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
     cx.expect_all_sets(Needs::AnyMember).await?;
-    let all = cx.admin.deployed_filters().await?;
-    let before = all
+    let deployed = cx.admin.deployed_filters().await?;
+    let before = deployed
         .brokers
         .iter()
         .filter_map(|broker| Some(&broker.attached(group, topic)?.attachment));
-    if let Some(before) = before.max_by_key(|one| one.attached_timestamp) {
+    if let Some(before) = before.max_by_key(|previous| previous.attached_timestamp) {
         attachment.on_error.clone_from(&before.on_error);
         // A switch of versions that forgot the parameters could drop every message.
         if before.name == attachment.name && attachment.parameters.is_empty() && !args.no_params {
@@ -312,7 +316,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if let Some(policy) = args.on_error {
         policy.clone_into(&mut attachment.on_error);
     }
-    let unknown = unknown_group(cx, &all, group).await;
+    let unknown = unknown_group_warning(cx, &deployed, group).await;
     let trial = match &args.condition {
         Some(condition) => Some(Trial::run(cx, condition, topic).await),
         None => None,
@@ -320,7 +324,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     let mut remarks = Vec::from_iter(trial.iter().map(Trial::summary));
     remarks.extend(trial.iter().flat_map(Trial::hints));
     remarks.extend(unknown.clone());
-    let progress = all
+    let progress = deployed
         .find(&attachment.name, attachment.version)
         .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
     let change = cx
@@ -331,7 +335,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     drop(progress);
     attachment.version = change.version;
     let mut filter = attachment.filter();
-    let mut settings = error_policy(&attachment.on_error);
+    let mut settings = describe_error_policy(&attachment.on_error);
     if attachment.expression().is_none() {
         let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
         filter = format!("through {filter}");
@@ -342,7 +346,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         );
     }
     let line = format!("group {group} consumes {topic} {filter}");
-    Ok(changed(
+    Ok(change_report(
         cx,
         change,
         &line,
@@ -362,7 +366,8 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     .lines(remarks))
 }
 
-/// This tool has parsed the expression, so a broker that cannot is of an older release.
+/// Adds upgrade advice to an "invalid expression" refusal. mqadmin has already parsed the expression, so a broker that
+/// cannot must be older.
 fn advise_upgrade(mut error: Error) -> Error {
     if let Error::Refused { remark, .. } = &mut error
         && remark.starts_with("the expression is invalid")
@@ -372,12 +377,16 @@ fn advise_upgrade(mut error: Error) -> Error {
     error
 }
 
-/// A sentence if no broker lists the group. That is right before the group's first start, but after a mistyped name the real group stays
-/// without its filter.
-async fn unknown_group(cx: &Context, all: &ClusterFilters, group: &str) -> Option<String> {
+/// A warning if no broker knows the group. That is normal before the group's first start, but a mistyped name would
+/// leave the real group without its filter.
+async fn unknown_group_warning(
+    cx: &Context,
+    deployed: &ClusterFilters,
+    group: &str,
+) -> Option<String> {
     let mut known = BTreeSet::new();
     for answer in cx
-        .all(&all.brokers, |broker| cx.admin.groups(&broker.addr))
+        .all(&deployed.brokers, |broker| cx.admin.groups(&broker.addr))
         .await
     {
         known.extend(answer.ok()?.subscription_group_table.into_keys());
@@ -398,7 +407,7 @@ async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
-    Ok(changed(cx, change, &line, "repeat this command").await)
+    Ok(change_report(cx, change, &line, "repeat this command").await)
 }
 
 async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
@@ -406,7 +415,7 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
     let (name, version) = name_and_version(filter)?;
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
-    Ok(changed(
+    Ok(change_report(
         cx,
         change,
         &format!("{filter} is deleted"),
@@ -417,29 +426,29 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
 
 async fn list_versions(cx: &Context) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
-    let all = cx.admin.deployed_filters().await?;
-    Ok(versions_table(&versions(&all)).missing(missed(&all.missed)))
+    let deployed = cx.admin.deployed_filters().await?;
+    Ok(versions_table(&versions(&deployed)).missing(missed(&deployed.missed)))
 }
 
 pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
     let columns: &[Column<Version<'_>>] = &[
-        ("#Name", "name", |one| same(&*one.version.name)),
-        ("#Version", "version", |one| same(one.version.version)),
-        ("#Deployed", "deployed", |one| {
+        ("#Name", "name", |row| same(&*row.version.name)),
+        ("#Version", "version", |row| same(row.version.version)),
+        ("#Deployed", "deployed", |row| {
             shown(
-                one.version.deployed_timestamp,
-                text::time(one.version.deployed_timestamp),
+                row.version.deployed_timestamp,
+                text::time(row.version.deployed_timestamp),
             )
         }),
-        ("#Bytes", "size", |one| same(one.version.size)),
-        ("#Hash", "hash", |one| {
-            shown(&*one.version.hash, format!("{:.12}", one.version.hash))
+        ("#Bytes", "size", |row| same(row.version.size)),
+        ("#Hash", "hash", |row| {
+            shown(&*row.version.hash, format!("{:.12}", row.version.hash))
         }),
-        ("#Brokers", "brokers", |one| {
-            shown(one.brokers.clone(), one.brokers.join(","))
+        ("#Brokers", "brokers", |row| {
+            shown(row.brokers.clone(), row.brokers.join(","))
         }),
-        ("#Used By", "usedBy", |one| {
-            shown(one.users.clone(), one.users.join(","))
+        ("#Used By", "usedBy", |row| {
+            shown(row.users.clone(), row.users.join(","))
         }),
     ];
     Report::default().columns(versions, columns)
@@ -452,35 +461,35 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
         .collect()
 }
 
-const ATTACHMENTS: &[Column<Attachment>] = &[
-    ("#Group", "group", |one| same(&*one.sums.attachment.group)),
-    ("#Topic", "topic", |one| same(&*one.sums.attachment.topic)),
-    ("#Filter", "", |one| same(one.sums.attachment.filter())),
-    ("", "name", |one| same(&*one.sums.attachment.name)),
-    ("", "version", |one| same(one.sums.attachment.version)),
-    ("#On Error", "onError", |one| {
-        same(&*one.sums.attachment.on_error)
+const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
+    ("#Group", "group", |row| same(&*row.sums.attachment.group)),
+    ("#Topic", "topic", |row| same(&*row.sums.attachment.topic)),
+    ("#Filter", "", |row| same(row.sums.attachment.filter())),
+    ("", "name", |row| same(&*row.sums.attachment.name)),
+    ("", "version", |row| same(row.sums.attachment.version)),
+    ("#On Error", "onError", |row| {
+        same(&*row.sums.attachment.on_error)
     }),
-    ("#Kept", "kept", |one| same(one.sums.kept)),
-    ("#Dropped", "dropped", |one| same(one.sums.dropped)),
-    ("#Failed", "failed", |one| {
-        same(one.sums.failed).colour_row_if(one.sums.failed > 0, Colour::Yellow)
+    ("#Kept", "kept", |row| same(row.sums.kept)),
+    ("#Dropped", "dropped", |row| same(row.sums.dropped)),
+    ("#Failed", "failed", |row| {
+        same(row.sums.failed).colour_row_if(row.sums.failed > 0, Colour::Yellow)
     }),
-    ("#Brokers", "brokers", |one| {
-        shown(one.brokers.clone(), one.brokers.join(","))
+    ("#Brokers", "brokers", |row| {
+        shown(row.brokers.clone(), row.brokers.join(","))
     }),
-    ("#Parameters", "parameters", |one| {
+    ("#Parameters", "parameters", |row| {
         shown(
-            json!(one.sums.attachment.parameters),
-            parameters_text(&one.sums.attachment),
+            json!(row.sums.attachment.parameters),
+            parameters_text(&row.sums.attachment),
         )
     }),
-    ("", "compiling", |one| same(one.sums.compiling)),
-    ("", "failures", |one| same(notes_json(&one.sums.failures))),
-    ("", "mismatches", |one| {
-        same(json_of(&one.sums.mismatches.kinds))
+    ("", "compiling", |row| same(row.sums.compiling)),
+    ("", "failures", |row| same(notes_json(&row.sums.failures))),
+    ("", "mismatches", |row| {
+        same(json_of(&row.sums.mismatches.kinds))
     }),
-    ("", "log", |one| same(notes_json(&one.sums.log))),
+    ("", "log", |row| same(notes_json(&row.sums.log))),
 ];
 
 /// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.
@@ -504,7 +513,7 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
         )
     });
     Report::default()
-        .columns(rows, ATTACHMENTS)
+        .columns(rows, ATTACHMENT_COLUMNS)
         .lines(compiling)
         .lines(blocking)
         .lines(rows.iter().flat_map(Attachment::mismatch_lines))
@@ -512,13 +521,14 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
 
 async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
-    let all = cx.admin.deployed_filters().await?;
-    let mut rows = attachments(&all);
+    let deployed = cx.admin.deployed_filters().await?;
+    let mut rows = attachments(&deployed);
     if let Some(group) = args.group.as_deref() {
-        rows.retain(|one| one.sums.attachment.group == group);
-        // Brokers hide the attachments of others. A question about the group's own topic is refused if that is why there are none.
+        rows.retain(|row| row.sums.attachment.group == group);
+        // Brokers hide the attachments that our account may not see. Query the group's retry topic, which is refused in
+        // that case, so that the user gets an error and not an empty list.
         if rows.is_empty()
-            && let Some(broker) = all.brokers.first()
+            && let Some(broker) = deployed.brokers.first()
         {
             let topic = minimq_protocol::name::retry_topic(group);
             cx.admin
@@ -526,12 +536,12 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
                 .await?;
         }
         for row in &mut rows {
-            row.add_notes(cx, &all).await?;
+            row.add_notes(cx, &deployed).await?;
         }
     }
     let mut report = attachments_table(&rows);
     for Attachment { sums, brokers } in &rows {
-        if brokers.len() < all.brokers.len() {
+        if brokers.len() < deployed.brokers.len() {
             let FilterAttachment { group, topic, .. } = &sums.attachment;
             report = report.painted(
                 Colour::Yellow,
@@ -549,5 +559,5 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
             report = report.lines(heading.into_iter().chain(lines));
         }
     }
-    Ok(report.missing(missed(&all.missed)))
+    Ok(report.missing(missed(&deployed.missed)))
 }

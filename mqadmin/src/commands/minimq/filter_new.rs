@@ -1,4 +1,5 @@
-//! Creates a project with a filter. It contains a copy of the SDK or the header, so that it can be built anywhere.
+//! `mqadmin filterNew`: creates a starter project for a WebAssembly message filter. The project includes a copy of the
+//! SDK or the C header, so that it can be built anywhere.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Create a small project with a filter",
     example: "filterNew big-orders",
     danger: None,
-    run: &Run::offline(async |cx, args: &FilterNewArgs| make(cx, args)),
+    run: &Run::offline(async |cx, args: &FilterNewArgs| create_project(cx, args)),
 }];
 
 #[derive(Args)]
@@ -74,7 +75,7 @@ license = "Apache-2.0"
 proc-macro = true
 "#;
 
-const PACKAGE: &str = r#"{
+const PACKAGE_JSON: &str = r#"{
   "private": true,
   "devDependencies": {
     "assemblyscript": "0.28.20"
@@ -102,9 +103,9 @@ fn language(text: &str) -> Result<Language, WrongValue> {
     variant(text).map_err(|_| WrongValue(format!("is {expected}, not {text:?}")))
 }
 
-/// A project.
+/// The files and build steps of a starter project.
 struct Template {
-    /// Path and content. The first one has the filter.
+    /// Path and content of each file. The first file has the filter's source.
     files: Vec<(&'static str, String)>,
     /// The commands that make the module.
     build: Vec<String>,
@@ -112,7 +113,7 @@ struct Template {
 }
 
 impl Template {
-    fn of(language: Language, name: &str) -> Self {
+    fn for_language(language: Language, name: &str) -> Self {
         let module = format!("{name}.wasm");
         match language {
             Language::Rust => {
@@ -174,7 +175,7 @@ impl Template {
                         "filter.ts",
                         include_str!("../../../templates/filter.ts").into(),
                     ),
-                    ("package.json", PACKAGE.into()),
+                    ("package.json", PACKAGE_JSON.into()),
                     (".gitignore", "/node_modules\n".into()),
                 ],
                 build: vec![
@@ -228,8 +229,8 @@ impl Template {
     }
 }
 
-/// How this program is called from another folder.
-fn own_command() -> String {
+/// The shell command that runs this mqadmin from any working directory.
+fn mqadmin_command() -> String {
     let called = std::env::args()
         .next()
         .filter(|called| called.contains('/'));
@@ -241,11 +242,11 @@ fn own_command() -> String {
 
 /// Checks that the name is valid for a package and a crate.
 fn check_name(name: &str) -> Result<(), Failure> {
-    let letters = name.starts_with(|first: char| first.is_ascii_alphabetic())
+    let has_valid_chars = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-    if letters && name.len() <= 64 {
+    if has_valid_chars && name.len() <= 64 {
         return Ok(());
     }
     Err(Failure::Usage(format!(
@@ -253,21 +254,21 @@ fn check_name(name: &str) -> Result<(), Failure> {
     )))
 }
 
-fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
+fn create_project(cx: &Context, args: &FilterNewArgs) -> Outcome {
     let folder = Path::new(&args.name);
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
     check_name(&name)?;
-    let shown = folder.display();
+    let display_path = folder.display();
     if folder.exists() {
         return Err(Failure::Refused(format!(
-            "{shown} exists already: give another name, or remove it"
+            "{display_path} exists already: give another name, or remove it"
         )));
     }
     let Template {
         mut files,
         build,
         module,
-    } = Template::of(args.template, &name);
+    } = Template::for_language(args.template, &name);
     files.push((SAMPLES.0, SAMPLES.1.into()));
     for (path, text) in files.iter().filter(|_| !cx.dry_run) {
         let path = folder.join(path);
@@ -277,7 +278,7 @@ fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
             .map_err(cannot("write", path.display()))?;
     }
     let files: Vec<&str> = files.iter().map(|(path, _)| *path).collect();
-    let (tool, source) = (own_command(), files[0]);
+    let (tool, source) = (mqadmin_command(), files[0]);
     let cluster = cx
         .common
         .name_servers
@@ -292,8 +293,8 @@ fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
         cluster.unwrap_or_default()
     ));
     let first = match cx.dry_run {
-        true => format!("would make {shown}, with the filter in {source}. Next:"),
-        false => format!("{shown}: the filter is in {source}. Next:"),
+        true => format!("would make {display_path}, with the filter in {source}. Next:"),
+        false => format!("{display_path}: the filter is in {source}. Next:"),
     };
     let json = json!({ "folder": folder.to_string_lossy(), "files": files, "module": module });
     Ok(Report::new(json)

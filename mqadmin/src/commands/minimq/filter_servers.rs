@@ -1,4 +1,5 @@
-//! Filter servers: lists the filters that they run, and uploads one to them.
+//! `filterList` and `filterPush`, which talk directly to filter servers: the servers that run WebAssembly message
+//! filters for a broker's consumers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -15,7 +16,7 @@ use crate::queries::body_text::json_of;
 use crate::queries::overview::{filter_servers, size};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// What `filterPush` leaves as it is.
+/// Printed after `filterPush`, to say which consumers it does not affect.
 const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
 
@@ -73,18 +74,18 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
     };
     cx.expect_sets_of(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
-    let (mut done, mut missing, mut first) = (Vec::new(), Vec::new(), None);
+    let (mut done, mut missing, mut first_failure) = (Vec::new(), Vec::new(), None);
     for (addr, outcome) in outcomes {
         match outcome {
             Ok(()) => done.push(addr),
             Err(error) => {
                 let failure = Failure::from(error);
                 missing.push(failure.describe_at(&addr));
-                first.get_or_insert(failure);
+                first_failure.get_or_insert(failure);
             }
         }
     }
-    if let (true, Some(failure)) = (done.is_empty(), first) {
+    if let (true, Some(failure)) = (done.is_empty(), first_failure) {
         return Err(failure);
     }
     let lines = done
@@ -119,7 +120,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         if let Some(deployed) = &deployed {
             add_idle(&mut stats.filters, deployed, &broker);
         }
-        let row = |filter| Listed {
+        let row = |filter| FilterRow {
             addr: addr.to_owned(),
             broker: broker.clone(),
             filter,
@@ -129,15 +130,16 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         }
         rows.extend(stats.filters.into_iter().map(Some).map(row));
     }
-    let spare = &[
+    let droppable_columns = &[
         "#Hash", "#Class", "#Broker", "#P50(us)", "#Memory", "#P99(us)",
     ];
     Ok(Report::new(json.into())
-        .screen_columns(&rows, LIST_COLUMNS, spare)
+        .screen_columns(&rows, LIST_COLUMNS, droppable_columns)
         .missing(missing))
 }
 
-/// A filter server reports only the attachments that it has run lately. Adds the others of its broker.
+/// Adds the filters that are attached at the broker but idle. A filter server reports only those that it has run
+/// recently.
 fn add_idle(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
     let brokers = deployed
         .brokers
@@ -163,49 +165,53 @@ fn add_idle(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_na
 }
 
 /// A row of `filterList`. A filter server without filters has one row too.
-struct Listed {
+struct FilterRow {
     addr: String,
     broker: String,
     filter: Option<FilterStats>,
 }
 
-const LIST_COLUMNS: &[Column<Listed>] = &[
+const LIST_COLUMNS: &[Column<FilterRow>] = &[
     ("#Filter Server", "", |row| same(&*row.addr)),
     ("#Broker", "", |row| same(&*row.broker)),
     ("#Topic@Group", "", |row| match &row.filter {
-        Some(one) => same(format!("{}@{}", one.topic, one.consumer_group)),
+        Some(stats) => same(format!("{}@{}", stats.topic, stats.consumer_group)),
         None => same("(no filter)"),
     }),
     ("#Class", "", |row| {
-        same(row.filter.as_ref().map(|one| &*one.class_name))
+        same(row.filter.as_ref().map(|stats| &*stats.class_name))
     }),
     ("#Hash", "", |row| {
-        same(row.filter.as_ref().map(|one| format!("{:.12}", one.hash)))
+        same(
+            row.filter
+                .as_ref()
+                .map(|stats| format!("{:.12}", stats.hash)),
+        )
     }),
     ("#State", "", |row| {
-        let state = row.filter.as_ref().map(|one| &*one.state);
+        let state = row.filter.as_ref().map(|stats| &*stats.state);
         same(state).colour_row_if(
             state.is_some_and(|state| state != "active" && state != IDLE),
             Colour::Yellow,
         )
     }),
     ("#Received", "", |row| {
-        same(row.filter.as_ref().map(|one| one.received))
+        same(row.filter.as_ref().map(|stats| stats.received))
     }),
     ("#Matched", "", |row| {
-        same(row.filter.as_ref().map(|one| one.matched))
+        same(row.filter.as_ref().map(|stats| stats.matched))
     }),
     ("#Failed", "", |row| {
-        same(row.filter.as_ref().map(|one| one.failed))
+        same(row.filter.as_ref().map(|stats| stats.failed))
     }),
     ("#P50(us)", "", |row| {
-        same(row.filter.as_ref().map(|one| micros(one.p50_nanos)))
+        same(row.filter.as_ref().map(|stats| micros(stats.p50_nanos)))
     }),
     ("#P99(us)", "", |row| {
-        same(row.filter.as_ref().map(|one| micros(one.p99_nanos)))
+        same(row.filter.as_ref().map(|stats| micros(stats.p99_nanos)))
     }),
     ("#Memory", "", |row| {
-        same(row.filter.as_ref().map(|one| size(one.memory)))
+        same(row.filter.as_ref().map(|stats| size(stats.memory)))
     }),
 ];
 

@@ -1,4 +1,5 @@
-//! `findMessages`: the newest messages of a selection.
+//! `mqadmin findMessages`: scans a topic for the newest messages that match a period, tag, expression or text. A search
+//! that stops at a limit can be resumed.
 
 use clap::Args;
 use serde_json::json;
@@ -62,17 +63,17 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
         resume: args.resume.as_deref().unwrap_or_default(),
     };
     let bar = terminal::bar("{bar:40} {human_pos} of {human_len} messages searched, {eta} left");
-    let advance = |examined: i64, most: i64| {
-        bar.set_length(most as u64);
+    let on_progress = |examined: i64, total: i64| {
+        bar.set_length(total as u64);
         bar.set_position(examined as u64);
         true
     };
-    // A message itself would keep the whole answer of its pull in memory.
-    let shown = |message| match cx.form {
+    // Render each match at once: keeping the message would keep the whole buffer of its pull in memory.
+    let render = |message| match cx.form {
         Form::Json => message_json(&message),
         Form::Text => message_line(&message, true).into(),
     };
-    let found = search.run(cx, shown, advance).await;
+    let found = search.run(cx, render, on_progress).await;
     bar.finish_and_clear();
     let found = found?;
     let stop = found.stop.map(|stop| match stop {

@@ -1,4 +1,6 @@
-//! Creates the topics and groups of a file that `exportMetadata` has written, that of the stock tool too.
+//! `mqadmin importMetadata`: creates the topics and groups in a file written by `exportMetadata`, ours or Apache
+//! RocketMQ's. If the cluster has a catalog (a cluster-wide store of settings), each is sent once; otherwise to the
+//! master of each broker set.
 
 use std::slice;
 use std::sync::Arc;
@@ -24,8 +26,8 @@ use crate::queries::placements::{TopicBySet, in_catalog, of_first_use};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// So many failures are named.
-const TOLD: usize = 20;
+/// Maximum number of failures listed in the report.
+const MAX_LISTED_FAILURES: usize = 20;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "importMetadata",
@@ -44,7 +46,7 @@ struct ImportMetadataArgs {
     target: Target,
 }
 
-/// The topics and groups of users, and what else the file has that is not imported.
+/// The file's topics and groups without the system ones, and warnings about content that is not imported.
 struct Metadata {
     topics: Vec<FullTopic>,
     groups: Vec<FullGroup>,
@@ -54,17 +56,17 @@ struct Metadata {
 fn read(path: &str) -> Result<Metadata, Failure> {
     let bytes = std::fs::read(path).map_err(cannot("read", path))?;
     let text = minimq_common::user_text::decode(&bytes);
-    let wrong = |why: &dyn std::fmt::Display| {
+    let invalid_file = |why: &dyn std::fmt::Display| {
         Failure::Refused(format!("{path} is no file of exportMetadata: {why}"))
     };
     let topics = FullTopicTable::from_json(&text)
-        .map_err(|error| wrong(&error))?
+        .map_err(|error| invalid_file(&error))?
         .topic_config_table;
     let groups = FullGroupTable::from_json(&text)
-        .map_err(|error| wrong(&error))?
+        .map_err(|error| invalid_file(&error))?
         .subscription_group_table;
     if topics.is_empty() && groups.is_empty() {
-        return Err(wrong(
+        return Err(invalid_file(
             &"it has neither topics (topicConfigTable) nor groups (subscriptionGroupTable)",
         ));
     }
@@ -84,7 +86,8 @@ fn read(path: &str) -> Result<Metadata, Failure> {
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
-            // The tool of 5.x writes the default policy for every group. A broker of 4.x would seem to lose it.
+            // RocketMQ 5's mqadmin writes the default retry policy for every group. Drop it, or a 4.x broker would seem
+            // to have lost a setting.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
@@ -103,15 +106,15 @@ fn read(path: &str) -> Result<Metadata, Failure> {
     })
 }
 
-/// An export of a cluster has added the queues of its masters up.
-fn share(queues: &mut i32, masters: usize) {
+/// Divides a queue count among the masters, rounding up. An export of a cluster holds the sum over its masters.
+fn divide_queues(queues: &mut i32, masters: usize) {
     if *queues > 0 {
         *queues = queues.unsigned_abs().div_ceil(masters as u32) as i32;
     }
 }
 
-/// `sets` are to get the topic, and are named as in [`TopicPlan`].
-async fn guard(
+/// Checks the risks of giving `topic` to `sets`. These are set names with a catalog, and master addresses without one.
+async fn check_risks(
     cx: &Context,
     catalog: Option<&CatalogView>,
     before: &TopicBySet,
@@ -138,7 +141,7 @@ async fn set_topic(
     present: Option<&FullTopic>,
 ) -> Result<(), Failure> {
     let before = TopicBySet::from_iter(present.map(|topic| (addr.to_owned(), topic.clone())));
-    guard(cx, None, &before, &[addr], topic).await?;
+    check_risks(cx, None, &before, &[addr], topic).await?;
     Ok(cx.admin.create_full_topic(addr, topic).await?)
 }
 
@@ -153,7 +156,7 @@ async fn place_topic(
         Some(copies) => copies,
         None => of_first_use(cx, catalog, &topic.topic_name).await,
     };
-    guard(cx, Some(catalog), &before, sets, topic).await?;
+    check_risks(cx, Some(catalog), &before, sets, topic).await?;
     let changes =
         signed_changes(None, topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
     Ok(cx
@@ -175,10 +178,10 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             .sets_in(catalog)
             .filter(|set| catalog.is_active(set))
     }));
-    let (asked, sets) = match catalog {
+    let (recipients, set_count) = match catalog {
         Some(_) if active.is_empty() => return Err(no_active_set()),
         Some(catalog) => (slice::from_ref(&catalog.proposer), active.len()),
-        // A set that is away gets its share when the command is repeated.
+        // Count unreachable sets too: they get their share when the command is repeated.
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
     for topic in topics
@@ -186,16 +189,19 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         .filter(|topic| !has_priorities(topic))
         .map(|topic| Arc::make_mut(&mut topic.base))
     {
-        share(&mut topic.read_queue_nums, sets);
-        share(&mut topic.write_queue_nums, sets);
+        divide_queues(&mut topic.read_queue_nums, set_count);
+        divide_queues(&mut topic.write_queue_nums, set_count);
     }
     for group in &mut groups {
-        share(&mut Arc::make_mut(&mut group.base).retry_queue_nums, sets);
+        divide_queues(
+            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
+            set_count,
+        );
         group.extras.attributes = signed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
     let (done, mut missing) = cx
-        .each(asked, |addr| async move {
+        .each(recipients, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;
             let set_topics = cx
                 .all(topics, async |topic| match catalog {
@@ -217,8 +223,8 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             let set_groups = cx.all(groups, &set_group).await;
             let names = topics
                 .iter()
-                .map(|one| ("topic", &one.topic_name))
-                .chain(groups.iter().map(|one| ("group", &one.group_name)));
+                .map(|topic| ("topic", &topic.topic_name))
+                .chain(groups.iter().map(|group| ("group", &group.group_name)));
             let failures = names
                 .zip(set_topics.into_iter().chain(set_groups))
                 .filter_map(|((kind, name), result)| {
@@ -240,18 +246,18 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             confirm(cx, catalog, Subject::Kinds(&[Kind::Topic, Kind::Group])).await;
     }
     let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": failures.len() });
-    let (at, all) = (
+    let (broker_list, counts) = (
         brokers.join(", "),
         format!("topics: {}, groups: {}", topics.len(), groups.len()),
     );
     let line = match failures.len() {
-        0 => format!("imported at {at}; {all}"),
+        0 => format!("imported at {broker_list}; {counts}"),
         count if count == requests => {
-            format!("nothing was imported at {at}; {all}, refusals: {count}")
+            format!("nothing was imported at {broker_list}; {counts}, refusals: {count}")
         }
-        count => format!("imported only in part at {at}; {all}, refusals: {count}"),
+        count => format!("imported only in part at {broker_list}; {counts}, refusals: {count}"),
     };
-    missing.extend(failures.into_iter().take(TOLD));
+    missing.extend(failures.into_iter().take(MAX_LISTED_FAILURES));
     Ok(Report::new(json)
         .line(line)
         .with_warnings(warnings)

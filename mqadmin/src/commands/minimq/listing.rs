@@ -1,11 +1,12 @@
-//! Lists that the stock tool does not have: keys of a namespace, groups of brokers, accounts.
+//! List commands that Apache RocketMQ's mqadmin lacks: the key-value pairs of a name server namespace, consumer groups,
+//! and ACL accounts.
 
 use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::name::RETRY_PREFIX;
 use serde_json::json;
 
-use super::broker_internals::{MastersArgs, parts};
+use super::broker_internals::{MastersArgs, flatten_answers};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -68,8 +69,8 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
     ))
 }
 
-/// The groups of users, with their state and lag.
-async fn own_groups(cx: &Context, masters: &[String]) -> Outcome {
+/// Lists the non-system groups with their state and lag.
+async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     let (groups, missing) = lag::read(cx, masters, Scope::All).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
         ("#Group", "", |group| same(&*group.group)),
@@ -103,23 +104,25 @@ async fn own_groups(cx: &Context, masters: &[String]) -> Outcome {
 async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let brokers = args.masters.target.masters_or_all(cx).await?;
     if cx.is_on_terminal() && !args.all {
-        return own_groups(cx, &brokers).await;
+        return groups_with_lag(cx, &brokers).await;
     }
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.full_groups(addr)).await?;
-    let groups = parts(done, |found| found.subscription_group_table.into_values());
+    let groups = flatten_answers(done, |found| found.subscription_group_table.into_values());
     let report = Report::default().columns(
         &groups,
         &[
             ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "config", |(_, one)| same(json_of(one))),
-            ("#Group", "", |(_, one)| same(&*one.group_name)),
-            ("#Enabled", "", |(_, one)| same(one.consume_enable)),
-            ("#Broadcast", "", |(_, one)| {
-                same(one.consume_broadcast_enable)
+            ("", "config", |(_, group)| same(json_of(group))),
+            ("#Group", "", |(_, group)| same(&*group.group_name)),
+            ("#Enabled", "", |(_, group)| same(group.consume_enable)),
+            ("#Broadcast", "", |(_, group)| {
+                same(group.consume_broadcast_enable)
             }),
-            ("#Retry Queues", "", |(_, one)| same(one.retry_queue_nums)),
-            ("#Retries", "", |(_, one)| same(one.retry_max_times)),
-            ("#Broker Id", "", |(_, one)| same(one.broker_id)),
+            ("#Retry Queues", "", |(_, group)| {
+                same(group.retry_queue_nums)
+            }),
+            ("#Retries", "", |(_, group)| same(group.retry_max_times)),
+            ("#Broker Id", "", |(_, group)| same(group.broker_id)),
         ],
     );
     Ok(report.missing(missing))
@@ -127,8 +130,8 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
 
 async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let asked = cx.each(&brokers, |addr| cx.admin.access_rules(addr)).await;
-    let (done, missing) = match asked {
+    let result = cx.each(&brokers, |addr| cx.admin.access_rules(addr)).await;
+    let (done, missing) = match result {
         Err(Failure::Client(error)) if is_foreign(&error) => {
             return Err(Failure::Refused(format!(
                 "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
@@ -139,37 +142,37 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     };
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for (addr, rules) in done {
-        let white = rules.global_white_addrs.unwrap_or_default();
+        let white_list = rules.global_white_addrs.unwrap_or_default();
         let accounts = rules.plain_access_configs.into_iter().flatten();
-        let own: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();
-        json.push(json!({ "addr": addr, "globalWhiteAddrs": white, "accounts": json_rows(&own, ACCOUNT_COLUMNS) }));
-        rows.extend(own);
+        let broker_rows: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();
+        json.push(json!({ "addr": addr, "globalWhiteAddrs": white_list, "accounts": json_rows(&broker_rows, ACCOUNT_COLUMNS) }));
+        rows.extend(broker_rows);
     }
     let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-/// The address of a broker, and one of its accounts.
+/// Each row is the address of a broker and one of its accounts.
 const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
     ("#Addr", "", |(addr, _)| same(addr.as_str())),
-    ("#Account", "accessKey", |(_, one)| {
-        same(one.access_key.clone())
+    ("#Account", "accessKey", |(_, account)| {
+        same(account.access_key.clone())
     }),
-    ("#Admin", "admin", |(_, one)| same(one.admin)),
-    ("#White Address", "whiteRemoteAddress", |(_, one)| {
-        same(one.white_remote_address.clone())
+    ("#Admin", "admin", |(_, account)| same(account.admin)),
+    ("#White Address", "whiteRemoteAddress", |(_, account)| {
+        same(account.white_remote_address.clone())
     }),
-    ("#Topics", "defaultTopicPerm", |(_, one)| {
-        same(one.default_topic_perm.clone())
+    ("#Topics", "defaultTopicPerm", |(_, account)| {
+        same(account.default_topic_perm.clone())
     }),
-    ("#Groups", "defaultGroupPerm", |(_, one)| {
-        same(one.default_group_perm.clone())
+    ("#Groups", "defaultGroupPerm", |(_, account)| {
+        same(account.default_group_perm.clone())
     }),
-    ("#Topic Perms", "topicPerms", |(_, one)| {
-        permissions(one.topic_perms.as_deref())
+    ("#Topic Perms", "topicPerms", |(_, account)| {
+        permissions(account.topic_perms.as_deref())
     }),
-    ("#Group Perms", "groupPerms", |(_, one)| {
-        permissions(one.group_perms.as_deref())
+    ("#Group Perms", "groupPerms", |(_, account)| {
+        permissions(account.group_perms.as_deref())
     }),
 ];
 

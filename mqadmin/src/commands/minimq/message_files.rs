@@ -11,7 +11,7 @@ use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
 use minimq_protocol::timer::is_timer_property;
 use serde_json::Value;
 
-use super::send_pipeline::Original;
+use super::send_pipeline::MessageOrigin;
 use crate::failure::{Failure, cannot};
 use crate::output::text;
 
@@ -29,7 +29,7 @@ pub(crate) struct Described {
     pub(crate) delay_level: i32,
     pub(crate) flag: i32,
     pub(crate) queue_offset: i64,
-    pub(crate) original: Original,
+    pub(crate) original: MessageOrigin,
 }
 
 /// Fields that `consume` writes about the consumed message. They do not apply to the new one.

@@ -14,7 +14,7 @@ use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
 use super::send_input::{CHUNK, Delay, Envelope, Framing, Input, Messages, Source};
-use super::send_pipeline::Import;
+use super::send_pipeline::Importer;
 use crate::commands::rocketmq::send_message::chosen_queue;
 use crate::connection::context::Context;
 use crate::dialect;
@@ -288,12 +288,12 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     );
     let (bar, speed) = (progress_bar(&input.source), RefCell::default());
     let begin = Instant::now();
-    let import = Import {
+    let import = Importer {
         cx,
         producer: &producer,
-        only,
+        fixed_queue: only,
         queues: None,
-        stopped: Default::default(),
+        failed_queues: Default::default(),
         speed: &speed,
     };
     let summary = send_all(input, import, &bar).await;
@@ -344,7 +344,7 @@ async fn count(mut messages: Messages, topic: &str) -> Outcome {
 /// Sends whatever has been read without waiting for more. What was read before a signal or a wrong line is still sent.
 async fn send_all(
     input: Input,
-    mut import: Import<'_>,
+    mut import: Importer<'_>,
     bar: &ProgressBar,
 ) -> Result<SendSummary, Failure> {
     let shutdown = Shutdown::new();

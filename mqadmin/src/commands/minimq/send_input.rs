@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 
 use super::message_files::{Described, Lines, read_whole};
-use super::send_pipeline::Original;
+use super::send_pipeline::MessageOrigin;
 use crate::failure::Failure;
 use crate::operations::sending::labelled;
 use crate::options::times::{self, Moment};
@@ -23,7 +23,7 @@ pub(super) const CHUNK: usize = 256;
 const MAX_BODY: u64 = 64 << 20;
 
 type NumberedLine = Result<(u64, Vec<u8>), Failure>;
-type Read = Result<(Message, Original), Failure>;
+type Read = Result<(Message, MessageOrigin), Failure>;
 /// A failure is the last item.
 pub(super) type Messages = mpsc::Receiver<Read>;
 
@@ -161,7 +161,7 @@ impl Input {
 
     fn open(&self) -> Result<Box<dyn Iterator<Item = Read> + '_>, Failure> {
         let topic = &self.topic;
-        let plain = move |body: Vec<u8>| Ok((Message::new(topic, body), Original::default()));
+        let plain = move |body: Vec<u8>| Ok((Message::new(topic, body), MessageOrigin::default()));
         Ok(match &self.source {
             Source::Words { bodies, count } => Box::new(
                 bodies

@@ -1,4 +1,5 @@
-//! Sends the messages of `send`. Those of one exported queue go to one queue, in their order, with their ids and born times.
+//! Sends the messages that `mqadmin send` has read. Messages that were exported from one queue (by
+//! `consume --each json`) go to one queue, in their order, and keep their ids and born timestamps.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,84 +11,90 @@ use minimq_protocol::hash::java_string_hash;
 use super::send_speed::SendSpeed;
 use crate::connection::context::Context;
 
-/// What a line of `consume --each json` says about the message that it was made of.
+/// The identity and source queue of an exported message, from its line of `consume --each json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Original {
+pub(crate) struct MessageOrigin {
     pub(crate) id: Option<String>,
     pub(crate) born_ms: Option<i64>,
     pub(crate) broker: Option<String>,
     pub(crate) queue_id: Option<i32>,
 }
 
-impl Original {
-    /// The same queue of the new topic if it has that one, and otherwise always the same other one.
-    fn queue_among<'q>(&self, queues: &'q [MessageQueue]) -> Option<&'q MessageQueue> {
+impl MessageOrigin {
+    /// Chooses the target queue: the one with the same broker and id if it exists, otherwise one picked by their hash.
+    /// `None` if the source queue is unknown.
+    fn target_queue<'q>(&self, queues: &'q [MessageQueue]) -> Option<&'q MessageQueue> {
         let (broker, id) = (self.broker.as_deref().unwrap_or_default(), self.queue_id?);
         let same = queues
             .iter()
             .find(|queue| queue.broker_name == broker && queue.queue_id == id);
-        let other = java_string_hash(broker).wrapping_add(id).unsigned_abs() as usize;
-        same.or_else(|| queues.get(other.checked_rem(queues.len())?))
+        let hash = java_string_hash(broker).wrapping_add(id).unsigned_abs() as usize;
+        same.or_else(|| queues.get(hash.checked_rem(queues.len())?))
     }
 }
 
 /// Sends to one topic.
-pub(crate) struct Import<'g> {
+pub(crate) struct Importer<'g> {
     pub(crate) cx: &'g Context,
     pub(crate) producer: &'g Producer,
-    /// The queue for all messages.
-    pub(crate) only: Option<MessageQueue>,
+    /// If set, all messages go to this queue.
+    pub(crate) fixed_queue: Option<MessageQueue>,
     /// The topic's queues. They are looked up once, so that no exported queue moves to another one.
     pub(crate) queues: Option<Vec<MessageQueue>>,
-    /// Queues in which a send has failed. Later messages would overtake that one.
-    pub(crate) stopped: BTreeSet<MessageQueue>,
+    /// Queues in which a send has failed. They get no more messages, which would overtake the failed one.
+    pub(crate) failed_queues: BTreeSet<MessageQueue>,
     pub(super) speed: &'g RefCell<SendSpeed>,
 }
 
-impl Import<'_> {
-    /// Sends the messages for one queue one after the other, and others at the same time. `None`: a message was held back.
+impl Importer<'_> {
+    /// Sends sequentially within a queue, and concurrently across queues. Returns one outcome per message: `None` if it
+    /// was not sent because an earlier send to its queue failed.
     pub(crate) async fn send(
         &mut self,
-        messages: Vec<(Message, Original)>,
+        messages: Vec<(Message, MessageOrigin)>,
     ) -> Result<Vec<Option<Result<SendReceipt, Error>>>, Error> {
         if let (None, None, Some((first, _))) = (
             &self.queues,
-            &self.only,
+            &self.fixed_queue,
             messages
                 .iter()
-                .find(|(_, original)| original.queue_id.is_some()),
+                .find(|(_, origin)| origin.queue_id.is_some()),
         ) {
             self.queues = Some(self.producer.queues(first.topic()).await?);
         }
-        let (mut rows, mut by_queue) = (Vec::new(), BTreeMap::<_, Vec<usize>>::new());
-        for (at, (_, original)) in messages.iter().enumerate() {
+        let (mut sequences, mut by_queue) = (Vec::new(), BTreeMap::<_, Vec<usize>>::new());
+        for (index, (_, origin)) in messages.iter().enumerate() {
             match self
-                .only
+                .fixed_queue
                 .as_ref()
-                .or_else(|| original.queue_among(self.queues.as_ref()?))
+                .or_else(|| origin.target_queue(self.queues.as_ref()?))
             {
-                Some(queue) => by_queue.entry(queue).or_default().push(at),
-                None => rows.push((None, vec![at])),
+                Some(queue) => by_queue.entry(queue).or_default().push(index),
+                None => sequences.push((None, vec![index])),
             }
         }
-        rows.extend(by_queue.into_iter().map(|(queue, row)| (Some(queue), row)));
-        let (producer, stopped, messages) = (self.producer, &self.stopped, &messages);
+        sequences.extend(
+            by_queue
+                .into_iter()
+                .map(|(queue, indexes)| (Some(queue), indexes)),
+        );
+        let (producer, failed_queues, messages) = (self.producer, &self.failed_queues, &messages);
         let speed = self.speed;
-        let sent = self.cx.all(&rows, |(queue, row)| async move {
+        let sent = self.cx.all(&sequences, |(queue, indexes)| async move {
             let mut outcomes = Vec::new();
-            for &at in row
+            for &index in indexes
                 .iter()
-                .filter(|_| !queue.is_some_and(|queue| stopped.contains(queue)))
+                .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
             {
                 let (
                     message,
-                    Original {
+                    MessageOrigin {
                         id,
                         born_ms,
                         queue_id,
                         ..
                     },
-                ) = &messages[at];
+                ) = &messages[index];
                 let start = Instant::now();
                 let outcome = producer
                     .send_copy(*queue, message.clone(), id.as_deref(), *born_ms)
@@ -97,21 +104,21 @@ impl Import<'_> {
                         .borrow_mut()
                         .record(message.body().len(), start.elapsed());
                 }
-                let stops = outcome.is_err() && queue_id.is_some();
-                outcomes.push((at, outcome));
-                if stops {
+                let blocks_queue = outcome.is_err() && queue_id.is_some();
+                outcomes.push((index, outcome));
+                if blocks_queue {
                     return (outcomes, queue.cloned());
                 }
             }
             (outcomes, None)
         });
-        let mut all: Vec<_> = messages.iter().map(|_| None).collect();
-        for (outcomes, stops) in sent.await {
-            self.stopped.extend(stops);
-            for (at, outcome) in outcomes {
-                all[at] = Some(outcome);
+        let mut results: Vec<_> = messages.iter().map(|_| None).collect();
+        for (outcomes, failed_queue) in sent.await {
+            self.failed_queues.extend(failed_queue);
+            for (index, outcome) in outcomes {
+                results[index] = Some(outcome);
             }
         }
-        Ok(all)
+        Ok(results)
     }
 }

@@ -7,7 +7,7 @@ use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::user_copies::{Direction, copy_acls};
 use super::users::{change_everywhere, check_exists};
-use crate::commands::minimq::broker_internals::parts;
+use crate::commands::minimq::broker_internals::flatten_answers;
 use crate::commands::shared::replaced_acl_entries::replaced_entries;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
@@ -232,7 +232,7 @@ pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
-    Ok(table(&parts(done, Option::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Option::into_iter)).missing(missing))
 }
 
 async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
@@ -243,7 +243,7 @@ async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
                 .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
         .await?;
-    Ok(table(&parts(done, Vec::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Vec::into_iter)).missing(missing))
 }
 
 struct Row<'a> {

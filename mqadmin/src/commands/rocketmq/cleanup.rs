@@ -1,4 +1,5 @@
-//! Starts clean-ups at once that a broker does regularly.
+//! The commands that make brokers run a periodic cleanup now: of expired consume queues, unused topics, or expired
+//! commit log files.
 
 use clap::Args;
 use serde_json::json;
@@ -15,21 +16,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Delete the files of queues whose messages have all expired; their offsets go on",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         danger: None,
-        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredQueues).await),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Cleanup::ExpiredQueues).await),
     },
     CommandSpec {
         name: "cleanUnusedTopic",
         about: "Delete the consume queues of topics that a broker no longer has",
         example: "cleanUnusedTopic -b 127.0.0.1:10911",
         danger: Some("deletes the queues of topics that no broker has any more"),
-        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::UnusedTopics).await),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Cleanup::UnusedTopics).await),
     },
     CommandSpec {
         name: "deleteExpiredCommitLog",
         about: "Delete commit log files older than fileReservedTime now",
         example: "deleteExpiredCommitLog -b 127.0.0.1:10911",
         danger: Some("deletes commit-log files older than fileReservedTime now"),
-        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Clean::ExpiredLog).await),
+        run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Cleanup::ExpiredLog).await),
     },
 ];
 
@@ -41,28 +42,28 @@ struct CleanArgs {
 }
 
 #[derive(Clone, Copy)]
-enum Clean {
+enum Cleanup {
     ExpiredQueues,
     UnusedTopics,
     ExpiredLog,
 }
 
-async fn clean(cx: &Context, args: &CleanArgs, what: Clean) -> Outcome {
+async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
     let brokers = if args.target.is_given() {
         args.target.members(cx).await?
     } else {
-        let places = cx.members(None).await?.into_iter();
-        places.map(|place| place.addr).collect()
+        let members = cx.members(None).await?.into_iter();
+        members.map(|member| member.addr).collect()
     };
     if brokers.is_empty() {
         return Err(Failure::NotFound("no broker is registered".to_owned()));
     }
     let (done, missing) = cx
         .each(&brokers, |addr| async move {
-            match what {
-                Clean::ExpiredQueues => cx.admin.clean_expired_queues(addr).await,
-                Clean::UnusedTopics => cx.admin.clean_unused_topics(addr).await,
-                Clean::ExpiredLog => cx.admin.delete_expired_commit_log(addr).await,
+            match cleanup {
+                Cleanup::ExpiredQueues => cx.admin.clean_expired_queues(addr).await,
+                Cleanup::UnusedTopics => cx.admin.clean_unused_topics(addr).await,
+                Cleanup::ExpiredLog => cx.admin.delete_expired_commit_log(addr).await,
             }
         })
         .await?;

@@ -1,5 +1,6 @@
-//! `electMaster`: a slave takes the place of its master. The slave itself does that, or the name servers, if they elect the
-//! masters of its set (`enableControllerMode`). `cleanBrokerMetadata`: the name servers forget a broker of such a set.
+//! `electMaster` promotes a slave to master of its broker set (a master and its slaves). The request goes to the name
+//! servers if they elect the set's master (`enableControllerMode`), and otherwise to the slave itself.
+//! `cleanBrokerMetadata` makes the electing name servers forget a member of a set.
 
 use std::time::{Duration, Instant};
 
@@ -63,7 +64,7 @@ struct CleanBrokerMetadataArgs {
     #[arg(long = "brokerName", alias = "bn")]
     broker: String,
     /// The broker's brokerId, as `broker elections` shows it
-    #[arg(short, long = "brokerControllerIdsToClean", value_parser = broker_id)]
+    #[arg(short, long = "brokerControllerIdsToClean", value_parser = parse_broker_id)]
     broker_id: i64,
     /// Checks that the set is in this cluster
     #[arg(short, long = "clusterName")]
@@ -90,7 +91,7 @@ async fn remove(cx: &Context, args: &CleanBrokerMetadataArgs) -> Outcome {
     )))
 }
 
-fn broker_id(text: &str) -> Result<i64, String> {
+fn parse_broker_id(text: &str) -> Result<i64, String> {
     text.trim()
         .parse()
         .map_err(|_| format!("-b: expected one brokerId, not `{text}`"))
@@ -116,13 +117,13 @@ async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result
     )))
 }
 
-/// The address or name that `-b` stands for. The tool of RocketMQ 5 gives a set and a brokerId.
-async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
+/// Resolves `-b` to an address or a set's name. With `--brokerName`, `-b` is a brokerId, as in RocketMQ 5's mqadmin.
+async fn resolve_candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
     let Some(set) = &args.set else {
         refuse_without(args.cluster.is_some(), "--clusterName", "--brokerName")?;
         return Ok(args.broker.clone());
     };
-    let id = broker_id(&args.broker).map_err(Failure::Usage)?;
+    let id = parse_broker_id(&args.broker).map_err(Failure::Usage)?;
     check_cluster(cx, args.cluster.as_deref(), set).await?;
     let leader = leader(cx, args.controllers.as_deref()).await?;
     let mut sets = cx
@@ -144,13 +145,13 @@ async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failu
         })
 }
 
-/// A new master takes messages after that at the latest.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long to wait for an elected master to accept messages.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
-    let broker = &*candidate(cx, args).await?;
+    let broker = &*resolve_candidate(cx, args).await?;
     let users = UsersOfSet::read(cx, broker).await;
-    // Name servers that elect no masters know none.
+    // Name servers without controller mode have no leader. That is an error only if `-a` names them.
     let leader = match leader(cx, args.controllers.as_deref()).await {
         Err(failure) if args.controllers.is_some() => return Err(failure),
         answer => answer.ok(),
@@ -177,16 +178,17 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
                 return Ok(Report::default().with_warnings(users.warning(broker)));
             }
             let by_force = id.is_some() && args.force;
-            let (addr, elected) = elected(cx, &leader, (name, before), by_force).await?;
+            let (addr, elected) =
+                wait_for_new_master(cx, &leader, (name, before), by_force).await?;
             return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
     }
     let addr = match broker.contains(':') {
         true => broker.to_owned(),
-        false => longest(cx, broker).await?,
+        false => most_up_to_date_slave(cx, broker).await?,
     };
     let elected = cx.admin.elect_master(&addr, args.force).await?;
-    let before = match &elected.old_master {
+    let old_master_line = match &elected.old_master {
         None => None,
         Some(old) if elected.handed_over => Some(format!(
             "{old}, master before, has handed over and becomes its slave."
@@ -196,7 +198,7 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
         )),
     };
     Ok(report(&addr, &elected)
-        .lines(before)
+        .lines(old_master_line)
         .with_warnings(users.warning(&addr)))
 }
 
@@ -211,23 +213,23 @@ fn report(addr: &str, elected: &ElectedMaster) -> Report {
     ))
 }
 
-/// Waits until the broker that the name servers elect in the place of `before` is master. Returns its address too.
-async fn elected(
+/// Waits until the set has an active master with a higher epoch than in `before`. Returns its address and details.
+async fn wait_for_new_master(
     cx: &Context,
     leader: &str,
     (name, before): (&str, &ReplicasInfo),
     by_force: bool,
 ) -> Result<(String, ElectedMaster), Failure> {
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    let started = Instant::now();
+    while started.elapsed() < ELECTION_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let Ok(mut sets) = cx.admin.in_sync_sets(leader, &[name.to_owned()]).await else {
             continue;
         };
-        let now = sets.replicas_info_table.remove(name).unwrap_or_default();
-        let Some(addr) = now
+        let current = sets.replicas_info_table.remove(name).unwrap_or_default();
+        let Some(addr) = current
             .master_address
-            .filter(|_| now.master_epoch > before.master_epoch)
+            .filter(|_| current.master_epoch > before.master_epoch)
         else {
             continue;
         };
@@ -242,50 +244,51 @@ async fn elected(
         }
         let config = cx.admin.broker_config(&addr).await?;
         let config = PropertiesFile::parse(config.as_bytes()).unwrap_or_default();
-        let is_there = |id| {
+        let was_alive = |id| {
             before
                 .in_sync_replicas
                 .iter()
-                .any(|one| Some(one.broker_id) == id && one.alive)
+                .any(|replica| Some(replica.broker_id) == id && replica.alive)
         };
         let elected = ElectedMaster {
             broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
             log_end: number(&table, "commitLogMaxOffset"),
             old_master: before.master_address.clone(),
-            handed_over: is_there(before.master_broker_id) && !by_force,
+            handed_over: was_alive(before.master_broker_id) && !by_force,
         };
         return Ok((addr, elected));
     }
     Err(Failure::Refused(format!(
-        "no other broker is master of {name} after {PATIENCE:?}; see mqadmin broker elections -b {name}, and the log of the name \
+        "no other broker is master of {name} after {ELECTION_TIMEOUT:?}; see mqadmin broker elections -b {name}, and the log of the name \
          server {leader}"
     )))
 }
 
-/// The slave of a broker with the most of what was acknowledged: a log that ends later may end with what its master lost.
-async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
-    let places = cx.places(None).await?;
-    if places.iter().all(|place| place.broker != broker) {
+/// The address of the set's most up-to-date slave, by epoch and then by end offset. The epoch comes first because a
+/// longer log may end with records that its master has lost.
+async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Failure> {
+    let members = cx.places(None).await?;
+    if members.iter().all(|member| member.broker != broker) {
         return Err(Failure::NotFound(format!(
             "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
         )));
     }
-    let slaves: Vec<Place> = places
+    let slaves: Vec<Place> = members
         .into_iter()
-        .filter(|place| place.broker == broker && place.id != 0)
+        .filter(|member| member.broker == broker && member.id != 0)
         .collect();
     let tables = cx
-        .all(&slaves, |place| cx.admin.broker_runtime(&place.addr))
+        .all(&slaves, |member| cx.admin.broker_runtime(&member.addr))
         .await;
-    let ends = slaves.iter().zip(tables).filter_map(|(place, table)| {
-        let figure = |key| table.as_ref().ok().map(|table| number(table, key));
+    let ends = slaves.iter().zip(tables).filter_map(|(member, table)| {
+        let stat = |key| table.as_ref().ok().map(|table| number(table, key));
         Some((
-            (figure("commitLogEpoch")?, figure("commitLogMaxOffset")?),
-            place,
+            (stat("commitLogEpoch")?, stat("commitLogMaxOffset")?),
+            member,
         ))
     });
-    let longest = ends.max_by_key(|(end, _)| *end);
-    longest.map(|(_, place)| place.addr.clone()).ok_or_else(|| {
+    let best = ends.max_by_key(|(end, _)| *end);
+    best.map(|(_, member)| member.addr.clone()).ok_or_else(|| {
         Failure::NotFound(format!(
             "broker {broker} has no slave that answers (`mqadmin cluster list` shows who is there)"
         ))

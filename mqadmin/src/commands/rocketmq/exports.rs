@@ -21,10 +21,10 @@ use crate::queries::brokers::{config, first_rate, number};
 use crate::queries::topics::has_priorities;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// The default folder, as in the stock tool.
+/// The default folder, as in Apache RocketMQ's mqadmin.
 const FOLDER: &str = "/tmp/rocketmq/export";
 /// Settings that `exportConfigs` includes.
-const KEPT: &[&str] = &[
+const EXPORTED_SETTINGS: &[&str] = &[
     "brokerClusterName",
     "brokerId",
     "brokerName",
@@ -96,22 +96,28 @@ struct ExportClusterArgs {
     folder: String,
 }
 
-/// Writes the whole file or nothing, and reports it.
-fn write(cx: &Context, folder: &str, file: &str, value: Value, missing: Vec<String>) -> Outcome {
+/// Writes the file atomically. `missing` has an error line for each broker that did not answer.
+fn write_export(
+    cx: &Context,
+    folder: &str,
+    file: &str,
+    value: Value,
+    missing: Vec<String>,
+) -> Outcome {
     let folder = Path::new(folder);
     let path: PathBuf = folder.join(file);
-    let shown = path.display();
+    let display_path = path.display();
     if cx.dry_run {
-        return Ok(Report::done(format!("would write {shown}")).missing(missing));
+        return Ok(Report::done(format!("would write {display_path}")).missing(missing));
     }
     std::fs::create_dir_all(folder).map_err(cannot("make", folder.display()))?;
     let mut text = serde_json::to_string_pretty(&value).unwrap_or_default();
     text.push('\n');
-    let unfinished = folder.join(format!("{file}.tmp"));
-    std::fs::write(&unfinished, text)
-        .and_then(|()| std::fs::rename(&unfinished, &path))
-        .map_err(cannot("write", &shown))?;
-    let line = format!("export {shown} success");
+    let temporary = folder.join(format!("{file}.tmp"));
+    std::fs::write(&temporary, text)
+        .and_then(|()| std::fs::rename(&temporary, &path))
+        .map_err(cannot("write", &display_path))?;
+    let line = format!("export {display_path} success");
     Ok(
         Report::new(json!({ "file": path.to_string_lossy(), "content": value }))
             .line(line)
@@ -119,21 +125,21 @@ fn write(cx: &Context, folder: &str, file: &str, value: Value, missing: Vec<Stri
     )
 }
 
-fn is_wanted(topic: &str, system: &BTreeSet<String>, special: bool) -> bool {
+fn is_exported(topic: &str, system: &BTreeSet<String>, with_retry_and_dlq: bool) -> bool {
     !system.contains(topic)
         && !name::is_system_topic(topic)
-        && (special || !is_topic_of_group(topic))
+        && (with_retry_and_dlq || !is_topic_of_group(topic))
 }
 
 async fn topics_at(
     cx: &Context,
     addr: &str,
-    special: bool,
+    with_retry_and_dlq: bool,
 ) -> Result<BTreeMap<String, FullTopic>, Error> {
     let system = cx.admin.system_topics_of_broker(addr).await?;
     let system: BTreeSet<String> = system.into_iter().collect();
     let mut topics = cx.admin.full_topics(addr).await?.topic_config_table;
-    topics.retain(|topic, _| is_wanted(topic, &system, special));
+    topics.retain(|topic, _| is_exported(topic, &system, with_retry_and_dlq));
     Ok(topics)
 }
 
@@ -162,24 +168,26 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
     let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
     for (_, (some_topics, some_groups)) in done {
-        for (name, one) in some_topics {
+        for (name, topic) in some_topics {
             match topics.get_mut(&name) {
                 Some(first) if has_priorities(first) => {}
                 Some(sum) => {
                     let sum = Arc::make_mut(&mut sum.base);
-                    sum.read_queue_nums += one.read_queue_nums;
-                    sum.write_queue_nums += one.write_queue_nums;
+                    sum.read_queue_nums += topic.read_queue_nums;
+                    sum.write_queue_nums += topic.write_queue_nums;
                 }
                 None => {
-                    topics.insert(name, one);
+                    topics.insert(name, topic);
                 }
             }
         }
-        for (name, one) in some_groups {
+        for (name, group) in some_groups {
             match groups.get_mut(&name) {
-                Some(sum) => Arc::make_mut(&mut sum.base).retry_queue_nums += one.retry_queue_nums,
+                Some(sum) => {
+                    Arc::make_mut(&mut sum.base).retry_queue_nums += group.retry_queue_nums
+                }
                 None => {
-                    groups.insert(name, one);
+                    groups.insert(name, group);
                 }
             }
         }
@@ -201,21 +209,21 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
             json!({ "exportTime": time, "topicConfigTable": topics, "subscriptionGroupTable": groups }),
         ),
     };
-    write(cx, &args.folder, file, value, missing)
+    write_export(cx, &args.folder, file, value, missing)
 }
 
 async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let cluster = Some(args.cluster.as_str());
     let masters = cx.masters(cluster).await?;
     let mut slaves = cx.places(cluster).await?;
-    slaves.retain(|place| place.id != 0);
+    slaves.retain(|member| member.id != 0);
     let (configs, missing) = cx
-        .each_place(&masters, |place| config(cx, &place.addr))
+        .each_place(&masters, |member| config(cx, &member.addr))
         .await;
     let mut brokers = Map::new();
-    for (place, mut settings) in configs {
-        settings.retain(|key, _| KEPT.contains(&key.as_str()));
-        brokers.insert(place.broker.clone(), json!(settings));
+    for (member, mut settings) in configs {
+        settings.retain(|key, _| EXPORTED_SETTINGS.contains(&key.as_str()));
+        brokers.insert(member.broker.clone(), json!(settings));
     }
     let value = json!({
         "brokerConfigs": brokers,
@@ -225,20 +233,20 @@ async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
             "slaveBrokerSize": slaves.len(),
         },
     });
-    write(cx, &args.folder, "configs.json", value, missing)
+    write_export(cx, &args.folder, "configs.json", value, missing)
 }
 
-/// Sums over all brokers, by their name in the file.
+/// Rates and daily message counts, keyed by their names in the exported file.
 #[derive(Default)]
 struct Totals {
     tps: BTreeMap<&'static str, f64>,
     day: BTreeMap<&'static str, i64>,
 }
 
-/// The metrics of one broker. The second value is its part of the totals.
-async fn metrics_of(cx: &Context, place: &Place) -> Result<(Value, Totals), Error> {
+/// Returns one broker's metrics as JSON, and its contribution to the cluster's totals.
+async fn metrics_of(cx: &Context, member: &Place) -> Result<(Value, Totals), Error> {
     let admin = &cx.admin;
-    let addr = place.addr.as_str();
+    let addr = member.addr.as_str();
     let runtime = admin.broker_runtime(addr).await?;
     let config = config(cx, addr).await?;
     let groups = groups_at(cx, addr).await?;
@@ -319,22 +327,24 @@ async fn metrics_of(cx: &Context, place: &Place) -> Result<(Value, Totals), Erro
 
 async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let masters = cx.masters(Some(args.cluster.as_str())).await?;
-    let (answers, missing) = cx.each_place(&masters, |place| metrics_of(cx, place)).await;
+    let (answers, missing) = cx
+        .each_place(&masters, |member| metrics_of(cx, member))
+        .await;
     let (mut report, mut totals) = (Map::new(), Totals::default());
-    for (place, (value, own)) in answers {
-        for (key, value) in own.tps {
+    for (member, (value, broker_totals)) in answers {
+        for (key, value) in broker_totals.tps {
             *totals.tps.entry(total_name(key)).or_default() += value;
         }
-        for (key, value) in own.day {
+        for (key, value) in broker_totals.day {
             *totals.day.entry(key).or_default() += value;
         }
-        report.insert(place.broker.clone(), value);
+        report.insert(member.broker.clone(), value);
     }
     let value = json!({
         "evaluateReport": report,
         "totalData": { "totalTps": totals.tps, "totalOneDayNum": totals.day },
     });
-    write(cx, &args.folder, "metrics.json", value, missing)
+    write_export(cx, &args.folder, "metrics.json", value, missing)
 }
 
 fn total_name(key: &str) -> &'static str {

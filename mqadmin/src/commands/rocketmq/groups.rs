@@ -1,4 +1,4 @@
-//! Settings of consumer groups.
+//! The RocketMQ commands that create, change, delete and show the settings of a consumer group.
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -35,7 +35,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Show the settings of a consumer group on each master",
         example: "getConsumerConfig -g billing",
         danger: None,
-        run: &Run::of(config),
+        run: &Run::of(show_config),
     },
 ];
 
@@ -110,14 +110,14 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
 async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
     let group = &args.group;
     let done = delete_group(cx, &args.target, group, args.remove_offset).await?;
-    let place = args
+    let in_cluster = args
         .target
         .cluster
         .as_ref()
         .map(|cluster| format!(" in cluster [{cluster}]"))
         .unwrap_or_default();
     let lines = done.brokers.iter().map(|addr| {
-        format!("delete subscription group [{group}] from broker [{addr}]{place} success.")
+        format!("delete subscription group [{group}] from broker [{addr}]{in_cluster} success.")
     });
     let topics = Vec::from_iter(done.topics.iter().map(|deleted| &deleted.topic));
     Ok(
@@ -129,25 +129,25 @@ async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
     )
 }
 
-async fn config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
+async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let group = &args.group;
-    let places = cx.masters(None).await?;
+    let masters = cx.masters(None).await?;
     let (answers, missing) = cx
-        .each_place(&places, |place| cx.admin.full_group(&place.addr, group))
+        .each_place(&masters, |master| cx.admin.full_group(&master.addr, group))
         .await;
     let (mut json, mut report) = (Vec::new(), Report::default().missing(missing));
-    for (place, found) in answers {
+    for (master, found) in answers {
         let Some(found) = found else { continue };
         let value = json_of(&found);
         let rule = "=".repeat(29);
-        report = report.line(format!("{rule}{}:{}{rule}", place.cluster, place.broker));
+        report = report.line(format!("{rule}{}:{}{rule}", master.cluster, master.broker));
         for (key, value) in value.as_object().into_iter().flatten() {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
             report = report.line(format!("{key:<40}=  {text}"));
         }
-        json.push(json!({ "cluster": place.cluster, "broker": place.broker, "config": value }));
+        json.push(json!({ "cluster": master.cluster, "broker": master.broker, "config": value }));
     }
     if json.is_empty() && report.not_done().is_empty() {
         return Err(Failure::NotFound(format!(

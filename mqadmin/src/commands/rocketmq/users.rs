@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::acl_accounts::read_secret;
 use super::user_copies::{Direction, copy_users};
-use crate::commands::minimq::broker_internals::parts;
+use crate::commands::minimq::broker_internals::flatten_answers;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
@@ -255,7 +255,7 @@ pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let name = &args.username;
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.user(addr, name)).await?;
-    let users = parts(done, Option::into_iter);
+    let users = flatten_answers(done, Option::into_iter);
     if users.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no user {name}; `mqadmin user list` shows the users"
@@ -271,7 +271,7 @@ async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
             cx.admin.users(addr, args.filter.as_deref())
         })
         .await?;
-    Ok(table(&parts(done, Vec::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Vec::into_iter)).missing(missing))
 }
 
 fn table(users: &[(&str, UserInfo)]) -> Report {

@@ -1,4 +1,5 @@
-//! The columns in which all tables show a lag.
+//! Table columns for consumer lag, shared by the commands that show it. A column is a text heading, a JSON key, and a
+//! function that makes the cell.
 
 use crate::output::columns::{Column, same, shown};
 use crate::output::report::Colour;
@@ -28,7 +29,8 @@ impl HasLag for (&String, &Lag) {
     }
 }
 
-/// Time, trend and rates, which follow the count. Unless they are shown `as_text`, only JSON has them.
+/// The columns after the lag's message count: lag time, trend, and rates in and out. If `as_text` is false they have no
+/// heading, so they appear only in JSON.
 pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
     let columns: [Column<T>; 4] = [
         ("#Lag Time", "lagMillis", |row| {
