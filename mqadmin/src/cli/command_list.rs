@@ -132,7 +132,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
 /// The verbs of a noun, each with its command.
 pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
     noun.verbs.iter().filter_map(|verb| match verb {
-        Verb::Own(spec) => Some((verb.word(), spec)),
+        Verb::Command(spec) => Some((verb.word(), spec)),
         Verb::Alias(word, command) => Some((*word, find(command)?)),
     })
 }

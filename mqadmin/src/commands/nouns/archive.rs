@@ -1,4 +1,5 @@
-//! `mqadmin archive`.
+//! The verbs of `mqadmin archive`, which inspect and maintain the archive: the messages that brokers have copied to a
+//! folder or to S3. Each verb reuses a single-word command such as `archiveList`.
 
 use clap::Args;
 
@@ -11,7 +12,7 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["archives"],
     verbs: &[
         Verb::Alias("list", "archiveList"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "archive describe",
             about: "Show how far back topics reach, and whether the archive works",
             example: "archive describe Orders",

@@ -1,12 +1,12 @@
-//! `mqadmin broker`.
+//! The verbs of `mqadmin broker`, which show and change one broker or one broker set (a master and its slaves).
 
 use clap::Args;
 use serde_json::json;
 
-use super::broker_keys::{self, Listing};
+use super::broker_keys::{self, KeyListing};
 use super::scaling;
 use super::settings::Setting;
-use super::{Noun, Verb, description, positional};
+use super::{Noun, Verb, describe_report, positional};
 use crate::commands::rocketmq::brokers::members_table;
 use crate::commands::rocketmq::election::{ElectMasterArgs, elect};
 use crate::connection::context::Context;
@@ -19,14 +19,14 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["brokers", "server"],
     verbs: &[
         Verb::Alias("list", "clusterList"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "broker describe",
             about: "Show a broker's settings, its set's health, and the messages left there",
             example: "broker describe broker-a",
             danger: None,
             run: &Run::of(describe),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "broker alter",
             about: "Change local settings of a running broker",
             example: "broker alter broker-a --set maxMessageSize=1048576",
@@ -35,7 +35,7 @@ pub(super) const NOUN: Noun = Noun {
                 broker_keys::alter_broker(cx, &args.broker.target(), &args.set).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "broker elect",
             about: "Make a slave the master of its set",
             example: "broker elect broker-a",
@@ -44,9 +44,9 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Alias("replicas", "haStatus"),
         Verb::Alias("elections", "getSyncStateSet"),
-        Verb::Own(scaling::DRAIN),
-        Verb::Own(scaling::RESUME),
-        Verb::Own(scaling::RETIRE),
+        Verb::Command(scaling::DRAIN),
+        Verb::Command(scaling::RESUME),
+        Verb::Command(scaling::RETIRE),
     ],
 };
 
@@ -97,17 +97,17 @@ impl BrokerArgs {
 
 async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     let listing = match args.changed || cx.is_on_terminal() && !args.all {
-        true => Listing::Changed,
-        false => Listing::All,
+        true => KeyListing::Changed,
+        false => KeyListing::All,
     };
     let args = &args.broker;
     let (settings, origins) = broker_keys::describe(cx, &args.target(), listing).await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
     let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
-    let mut parts = vec![("members", table)];
+    let mut sections = vec![("members", table)];
     if let Some(master) = members.iter().find(|member| member.place.id == 0) {
-        parts.extend(scaling::describe_set(cx, &master.place).await);
+        sections.extend(scaling::describe_set(cx, &master.place).await);
     }
     let states = members
         .iter()
@@ -119,11 +119,11 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
         ),
         states => format!("Broker {}: {states}.", args.broker),
     };
-    Ok(description(
+    Ok(describe_report(
         cx,
         json!({ "broker": args.broker, "origins": origins.unwrap_or_default() }),
         state,
         settings,
-        parts,
+        sections,
     ))
 }

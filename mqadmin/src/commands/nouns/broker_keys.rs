@@ -1,4 +1,6 @@
-//! The keys of brokers: `broker alter`, `cluster alter`, and their part of `broker describe`.
+//! Shows and changes the configuration keys of brokers, for `broker describe`, `broker alter` and `cluster alter`. A
+//! change is either local (each broker stores it on its own disk) or goes into the catalog, the cluster-wide store of
+//! settings, from which later brokers get it too.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +8,7 @@ use minimq_broker::internal::cluster_key;
 use minimq_client::internal::{key_origins, set_cluster_key};
 use serde_json::json;
 
-use super::differences::compared;
+use super::differences::with_value_diff;
 use super::settings::Setting;
 use crate::commands::rocketmq::brokers::updated_line;
 use crate::commands::rocketmq::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
@@ -27,16 +29,17 @@ use crate::syntax::command::Outcome;
 
 /// Which keys the text of `broker describe` lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
+pub(super) enum KeyListing {
     All,
     Changed,
 }
 
-/// The settings of a broker, and the origins of those that are not defaults. RocketMQ and earlier releases report no origins.
+/// The settings of a broker, and where each non-default value comes from. RocketMQ and earlier releases report no such
+/// origins.
 pub(super) async fn describe(
     cx: &Context,
     target: &Target,
-    listing: Listing,
+    listing: KeyListing,
 ) -> Result<(Report, Option<BTreeMap<String, String>>), Failure> {
     let brokers = target.members(cx).await?;
     let (configs, _) = cx
@@ -50,7 +53,7 @@ pub(super) async fn describe(
         .await?
         .map(|answer| answer.origins);
     let mut report = config_report(configs, &[]);
-    if let Some(origins) = origins.as_ref().filter(|_| listing == Listing::Changed) {
+    if let Some(origins) = origins.as_ref().filter(|_| listing == KeyListing::Changed) {
         let row = |(key, origin): (&String, &String)| {
             [
                 key.clone(),
@@ -84,7 +87,7 @@ pub(super) async fn alter_cluster(
     settings: &[Setting],
     unset: &[String],
 ) -> Outcome {
-    let obstacle = match target.catalog(cx).await? {
+    let why_not_catalog = match target.catalog(cx).await? {
         None => "no master follows a catalog. Repeat the command after `mqadmin cluster init` or `minimq --catalog`"
             .to_owned(),
         Some(catalog) => match outdated_broker(cx, &catalog).await? {
@@ -96,14 +99,14 @@ pub(super) async fn alter_cluster(
     };
     if !unset.is_empty() {
         return Err(Failure::Refused(format!(
-            "--unset is not possible, because {obstacle}"
+            "--unset is not possible, because {why_not_catalog}"
         )));
     }
     let report = alter_locally(cx, target, settings).await?;
-    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because {obstacle}.")))
+    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because {why_not_catalog}.")))
 }
 
-/// A running broker whose release would not obey a key in the catalog.
+/// The address of a running broker whose release does not apply broker keys from the catalog.
 async fn outdated_broker<'c>(
     cx: &Context,
     catalog: &'c CatalogView,
@@ -142,7 +145,7 @@ async fn alter_catalog(
     let changes = new_values.chain(unset.iter().map(|key| (key, None)));
     let report = change_each(cx, target, changes, async |key, value| {
         if TIME_KEYS.contains(&key.as_str()) {
-            confirm_time(cx, catalog, key, value).await?;
+            confirm_retention_change(cx, catalog, key, value).await?;
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
         let subject = Subject::BrokerKey(cluster_key(key).unwrap_or(key));
@@ -164,7 +167,7 @@ async fn alter_catalog(
     Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
 }
 
-async fn confirm_time(
+async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
     key: &str,
@@ -191,9 +194,9 @@ async fn confirm_time(
     }
 }
 
-/// Each broker stores the keys on its own disk. A cluster includes its slaves.
+/// Changes the keys at each targeted broker, which stores them on its own disk. A cluster target includes the slaves.
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
-    // Before the change, which may give the brokers other addresses in routes.
+    // Resolve the addresses first: the change may give the brokers other addresses in routes.
     let brokers = target.members(&cx.fresh()).await?;
     let changes = settings.iter().map(|Setting { key, value }| (key, value));
     let report = change_each(cx, target, changes, async |key, value| {
@@ -234,7 +237,9 @@ async fn change_each<'k, V>(
     let mut report = Report::new(json!({}));
     for (index, (key, value)) in changes.enumerate() {
         let read = async |cx: &Context| settings_of(cx, target).await;
-        report = match compared(cx, std::slice::from_ref(key), read, change(key, value)).await {
+        report = match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value))
+            .await
+        {
             Ok(done) => report.section(key, done),
             Err(failure) if index == 0 => return Err(failure),
             Err(failure) => report.partly(format!("{key} is not changed: {}", failure.describe())),

@@ -1,4 +1,5 @@
-//! `mqadmin cluster`.
+//! The verbs of `mqadmin cluster`, which inspect a whole cluster, change the settings of all its brokers, and manage
+//! its catalog (the cluster-wide store of settings).
 
 use clap::Args;
 
@@ -16,7 +17,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("list", "clusterList"),
         Verb::Alias("describe", "status"),
         Verb::Alias("health", "clusterDiagnose"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "cluster alter",
             about: "Change settings of all brokers; with a catalog, also of later ones",
             example: "cluster alter --set maxMessageSize=1048576",
@@ -24,9 +25,9 @@ pub(super) const NOUN: Noun = Noun {
             run: &Run::of(alter),
         }),
         Verb::Alias("wait", "clusterWait"),
-        Verb::Own(cluster_catalog::INIT),
-        Verb::Own(cluster_catalog::JOIN),
-        Verb::Own(cluster_catalog::STATUS),
+        Verb::Command(cluster_catalog::INIT),
+        Verb::Command(cluster_catalog::JOIN),
+        Verb::Command(cluster_catalog::STATUS),
     ],
 };
 

@@ -1,4 +1,5 @@
-//! `mqadmin context`.
+//! The verbs of `mqadmin context`. As in kubectl, a saved context is a named connection profile: name servers, an
+//! account and TLS settings. It is unrelated to the type `Context`, the environment in which a command runs.
 
 use std::future::ready;
 
@@ -18,21 +19,21 @@ pub(crate) const NOUN: Noun = Noun {
     name: "context",
     synonyms: &["contexts", "ctx", "profile"],
     verbs: &[
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context list",
             about: "List the saved contexts",
             example: "context list",
             danger: None,
             run: &Run::offline(async |cx, (): &()| ready(list(cx)).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context describe",
             about: "Show a context without its secret",
             example: "context describe staging",
             danger: None,
             run: &Run::offline(async |cx, args: &DescribeArgs| ready(describe(cx, args)).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context add",
             about: "Save name servers, an account and TLS settings under a name",
             example: "context add staging -n mq.example.com:9876 --credentials tools.yml --tls",
@@ -41,21 +42,21 @@ pub(crate) const NOUN: Noun = Noun {
                 ready(add(cx, args)).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context use",
             about: "Use a context whenever no name server is given",
             example: "context use staging",
             danger: None,
             run: &Run::offline(async |cx, args: &NameArgs| ready(select(cx, args)).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context unset",
             about: "Stop using a context",
             example: "context unset",
             danger: None,
             run: &Run::offline(async |cx, (): &()| ready(unset(cx)).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "context delete",
             about: "Delete a saved context",
             example: "context delete staging",
@@ -119,6 +120,7 @@ fn folder(cx: &Context) -> Result<ContextFolder, Failure> {
     ContextFolder::of_user()
 }
 
+/// A warning if `NAMESRV_ADDR` is set, which takes precedence over the current context.
 fn override_warning() -> Option<String> {
     let servers = minimq_common::names::from_environment()?;
     Some(format!(
@@ -186,39 +188,46 @@ fn add(cx: &Context, AddArgs { name, replace }: &AddArgs) -> Outcome {
         Some(account) => format!("with the account {}", account.access_key),
         None => "without an account".to_owned(),
     };
-    let result =
+    let message =
         format!("context {name} is saved {account}; `mqadmin context use {name}` selects it");
-    change(cx, &result, || folder.save(&saved))
+    write_unless_dry_run(cx, &message, || folder.save(&saved))
 }
 
 fn select(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
     let folder = folder(cx)?;
-    let result = format!(
+    let message = format!(
         "context {name} is in use: {}",
         folder.read(name)?.name_servers
     );
-    Ok(change(cx, &result, || folder.set_current(Some(name)))?.with_warnings(override_warning()))
+    Ok(
+        write_unless_dry_run(cx, &message, || folder.set_current(Some(name)))?
+            .with_warnings(override_warning()),
+    )
 }
 
 fn unset(cx: &Context) -> Outcome {
     let folder = folder(cx)?;
-    change(cx, "no context is in use", || folder.set_current(None))
+    write_unless_dry_run(cx, "no context is in use", || folder.set_current(None))
 }
 
 fn delete(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
     let folder = folder(cx)?;
     folder.existing(name)?;
-    change(cx, &format!("context {name} is deleted"), || {
+    write_unless_dry_run(cx, &format!("context {name} is deleted"), || {
         folder.delete(name)
     })
 }
 
-fn change(cx: &Context, result: &str, write: impl FnOnce() -> Result<(), Failure>) -> Outcome {
+fn write_unless_dry_run(
+    cx: &Context,
+    message: &str,
+    write: impl FnOnce() -> Result<(), Failure>,
+) -> Outcome {
     if cx.dry_run {
         return Ok(Report::done(format!(
-            "nothing is changed. Without --dry-run: {result}"
+            "nothing is changed. Without --dry-run: {message}"
         )));
     }
     write()?;
-    Ok(Report::done(result))
+    Ok(Report::done(message))
 }

@@ -1,4 +1,5 @@
-//! Says what a change has done. The settings are read before and after it, so the report has the values that brokers keep.
+//! Adds `key: old -> new` lines to the report of a command that changes settings. The settings are read before and
+//! after the change, so the report shows the values that brokers have actually stored.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +12,24 @@ use crate::queries::settings::{Settings, value_text};
 use crate::syntax::command::Outcome;
 
 /// Makes a change, and adds the old and the new values of its keys to its report. `read` returns the settings of each broker.
-pub(super) async fn compared(
+pub(super) async fn with_value_diff(
     cx: &Context,
     keys: &[String],
     read: impl AsyncFn(&Context) -> Result<Vec<Settings>, Failure>,
     change: impl Future<Output = Outcome>,
 ) -> Outcome {
-    // A set that cannot be read may still get the change from the catalog, so it must not count as unreached.
-    let aside = cx.fresh();
-    let before = read(&aside).await;
+    // Read through a separate context, so that a failed read does not mark a broker set as unreached. The set may still
+    // get the change from the cluster's catalog of settings.
+    let read_cx = cx.fresh();
+    let before = read(&read_cx).await;
     let report = change.await?;
     let both = match before {
-        Ok(before) => read(&aside).await.map(|after| (before, after)),
+        Ok(before) => read(&read_cx).await.map(|after| (before, after)),
         Err(failure) => Err(failure),
     };
     let (before, after) = match both {
         Ok(both) => both,
-        // An account may have the right to change without the right to look.
+        // An account may be allowed to change settings but not to read them.
         Err(failure) if failure.is_denied() => return Ok(report),
         Err(failure) => {
             let warning = format!("cannot show the old and new values: {}", failure.describe());
@@ -36,24 +38,28 @@ pub(super) async fn compared(
     };
     let (mut lines, mut changes) = (Vec::new(), Vec::new());
     for key in keys {
-        let (from, to) = (values(&before, key), values(&after, key));
+        let (from, to) = (distinct_values(&before, key), distinct_values(&after, key));
         lines.push(if from == to {
-            format!("  {key}: {} (unchanged)", listed(key, &to))
+            format!("  {key}: {} (unchanged)", format_values(key, &to))
         } else {
-            format!("  {key}: {} -> {}", listed(key, &from), listed(key, &to))
+            format!(
+                "  {key}: {} -> {}",
+                format_values(key, &from),
+                format_values(key, &to)
+            )
         });
         changes.push(json!({ "key": key, "from": from, "to": to }));
     }
     Ok(report.lines(lines).with_field("changes", changes.into()))
 }
 
-/// Brokers may differ. `None` stands for those that lack the key.
-fn values(brokers: &[Settings], key: &str) -> BTreeSet<Option<String>> {
+/// The distinct values of `key` among the brokers. `None` stands for brokers that lack the key.
+fn distinct_values(brokers: &[Settings], key: &str) -> BTreeSet<Option<String>> {
     let value = |settings: &Settings| settings.get(key).map(|value| value_text(Some(value)));
     brokers.iter().map(value).collect()
 }
 
-fn listed(key: &str, values: &BTreeSet<Option<String>>) -> String {
+fn format_values(key: &str, values: &BTreeSet<Option<String>>) -> String {
     let texts = values
         .iter()
         .map(|value| dialect::setting(key, value.as_deref().unwrap_or("(not set)")));

@@ -1,6 +1,7 @@
-//! `mqadmin dlq`.
+//! The verbs of `mqadmin dlq`, which list, show, replay and discard the messages in a consumer group's dead-letter
+//! queue.
 
-use super::{Noun, OfGroup, Verb};
+use super::{Noun, Verb, WithPositionalGroup};
 use crate::commands::minimq::dead_letters::{DeadLetterListArgs, HandleArgs, handle, list, show};
 use crate::operations::dead_letters::Handling;
 use crate::syntax::command::{CommandSpec, Run};
@@ -9,37 +10,37 @@ pub(super) const NOUN: Noun = Noun {
     name: "dlq",
     synonyms: &["dead-letters", "dead-letter", "deadletters"],
     verbs: &[
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "dlq list",
             about: "List a group's dead letters with their errors, or count those of all groups",
             example: "dlq list billing --begin -2h",
             danger: None,
-            run: &Run::of(async |cx, args: &OfGroup<DeadLetterListArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalGroup<DeadLetterListArgs>| {
                 list(cx, &args.flat).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "dlq show",
             about: "Show dead letters with their properties and bodies",
             example: "dlq show billing -k order-17",
             danger: None,
             run: &Run::of(show),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "dlq replay",
             about: "Send dead letters to their group again",
             example: "dlq replay billing --all",
             danger: Some("delivers dead letters to the group again"),
-            run: &Run::of(async |cx, args: &OfGroup<HandleArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
                 handle(cx, &args.flat, Handling::Replay).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "dlq discard",
             about: "Give up on dead letters, so that they no longer count",
             example: "dlq discard billing -k order-17",
             danger: Some("takes dead letters off the list without delivering them"),
-            run: &Run::of(async |cx, args: &OfGroup<HandleArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
                 handle(cx, &args.flat, Handling::Discard).await
             }),
         }),

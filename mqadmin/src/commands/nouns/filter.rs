@@ -1,4 +1,5 @@
-//! `mqadmin filter`.
+//! The verbs of `mqadmin filter`, which manage WebAssembly message filters: their deployed versions, and their
+//! attachments to a consumer group and topic.
 
 use clap::Args;
 use serde_json::json;
@@ -18,7 +19,7 @@ pub(super) const NOUN: Noun = Noun {
     verbs: &[
         Verb::Alias("list", "filterList"),
         Verb::Alias("versions", "filterVersions"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "filter describe",
             about: "Show the versions of a deployed filter, and the groups that use it",
             example: "filter describe affordable",
@@ -42,11 +43,11 @@ struct DescribeArgs {
 
 async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
-    let all = cx.admin.deployed_filters().await?;
-    let (mut versions, mut attachments) = (versions(&all), attachments(&all));
+    let deployed = cx.admin.deployed_filters().await?;
+    let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);
     attachments.retain(|row| row.sums.attachment.name == *name);
-    if versions.is_empty() && all.missed.is_empty() {
+    if versions.is_empty() && deployed.missed.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no filter {name}; `mqadmin filter versions` shows the filters"
         )));
@@ -54,5 +55,5 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     Ok(Report::new(json!({ "filter": name }))
         .section("versions", versions_table(&versions))
         .section("attachments", attachments_table(&attachments))
-        .missing(missed(&all.missed)))
+        .missing(missed(&deployed.missed)))
 }

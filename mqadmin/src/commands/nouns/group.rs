@@ -1,12 +1,13 @@
-//! `mqadmin group`.
+//! The verbs of `mqadmin group`, which create, describe, change, pause, seek and delete consumer groups. A group has
+//! settings at each broker set (a master and its slaves).
 
 use clap::Args;
 use minimq_protocol::body::{ConsumeStats, attribute_changes};
 use serde_json::json;
 
-use super::differences::compared;
+use super::differences::with_value_diff;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, description, group_queues, optional_cluster};
+use super::{Noun, Verb, describe_report, group_queues, optional_cluster};
 use crate::commands::minimq::filter_deploy::attachments_table;
 use crate::commands::rocketmq::offsets;
 use crate::commands::rocketmq::progress::{ConsumerProgressArgs, progress};
@@ -32,58 +33,58 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["groups", "consumer", "consumer-group"],
     verbs: &[
         Verb::Alias("list", "groupList"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group describe",
             about: "Show a consumer group's settings, members and lag",
             example: "group describe billing",
             danger: None,
             run: &Run::of(describe),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group create",
             about: "Create a consumer group",
             example: "group create billing --retries 3",
             danger: None,
             run: &Run::of(create),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group alter",
             about: "Change some settings of a consumer group, and keep the rest",
             example: "group alter billing --set consume.rate=2000",
             danger: None,
             run: &Run::of(alter),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group delete",
             about: "Delete a consumer group with its retries and dead letters",
             example: "group delete billing",
             danger: Some("deletes the consumer group with its retries and dead letters"),
             run: &Run::of(delete),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group seek",
             about: "Move a group to the start, the end or a time",
             example: "group seek billing --to -2h --topic Orders",
             danger: Some("moves the group: messages are consumed again or skipped"),
             run: &Run::of(seek),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group pause",
             about: "Stop delivering messages to a group; its members stay connected",
             example: "group pause billing",
             danger: None,
-            run: &Run::of(async |cx, args: &PauseArgs| enable(cx, args, false).await),
+            run: &Run::of(async |cx, args: &PauseArgs| set_consume_enabled(cx, args, false).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "group resume",
             about: "Deliver messages to a paused group again",
             example: "group resume billing",
             danger: None,
-            run: &Run::of(async |cx, args: &PauseArgs| enable(cx, args, true).await),
+            run: &Run::of(async |cx, args: &PauseArgs| set_consume_enabled(cx, args, true).await),
         }),
-        Verb::Own(group_queues::SKIP),
-        Verb::Own(group_queues::MOVE),
-        Verb::Own(group_queues::MODE),
+        Verb::Command(group_queues::SKIP),
+        Verb::Command(group_queues::MOVE),
+        Verb::Command(group_queues::MODE),
     ],
 };
 
@@ -165,10 +166,10 @@ impl GroupArgs {
 async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
-    let result = changes
+    let result_text = changes
         .check_create(cx, Kind::Group, &args.name, &target)
         .await?;
-    patch(cx, &args.name, changes, &target, result).await
+    patch(cx, &args.name, changes, &target, result_text).await
 }
 
 async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome {
@@ -182,10 +183,10 @@ async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome 
     .await
 }
 
-async fn enable(cx: &Context, args: &PauseArgs, may_consume: bool) -> Outcome {
+async fn set_consume_enabled(cx: &Context, args: &PauseArgs, may_consume: bool) -> Outcome {
     let changes = Changes::default().with("consumeEnable", Some(may_consume))?;
-    let result = if may_consume { "resumed" } else { "paused" };
-    change(cx, &args.group, changes, &args.target, result).await
+    let result_text = if may_consume { "resumed" } else { "paused" };
+    change(cx, &args.group, changes, &args.target, result_text).await
 }
 
 pub(super) async fn change(
@@ -193,16 +194,16 @@ pub(super) async fn change(
     name: &str,
     changes: Changes,
     target: &Target,
-    result: &str,
+    result_text: &str,
 ) -> Outcome {
     let target = target.or_only_cluster(cx).await?;
     changes.check_alter(cx, Kind::Group, name, &target).await?;
-    let read = async |cx: &Context| settings::of_holders(cx, Kind::Group, name, &target).await;
-    compared(
+    let read = async |cx: &Context| settings::read_existing(cx, Kind::Group, name, &target).await;
+    with_value_diff(
         cx,
         &changes.keys(),
         read,
-        patch(cx, name, changes, &target, result),
+        patch(cx, name, changes, &target, result_text),
     )
     .await
 }
@@ -212,7 +213,7 @@ async fn patch(
     name: &str,
     mut changes: Changes,
     target: &Target,
-    result: &str,
+    result_text: &str,
 ) -> Outcome {
     let update = GroupUpdate {
         name,
@@ -234,7 +235,10 @@ async fn patch(
         patch: true,
     };
     let done = update.run(cx, target).await?;
-    Ok(settings::done(Kind::Group, name, result, &done.brokers).missing(done.missing))
+    Ok(
+        settings::result_report(Kind::Group, name, result_text, &done.brokers)
+            .missing(done.missing),
+    )
 }
 
 async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
@@ -242,13 +246,13 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         .or_only_cluster(cx)
         .await?;
     let done = delete_group(cx, &target, &args.group, args.with_offsets).await?;
-    let result = if done.warning.is_some() {
+    let result_text = if done.warning.is_some() {
         "does not exist"
     } else {
         "deleted"
     };
     Ok(
-        settings::done(Kind::Group, &args.group, result, &done.brokers)
+        settings::result_report(Kind::Group, &args.group, result_text, &done.brokers)
             .found_nothing(done.warning.is_some() && !args.with_offsets)
             .with_warnings(done.warning)
             .missing(done.missing),
@@ -266,38 +270,44 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     } else {
         Kind::Group.existing(cx, group, &masters).await?
     };
-    let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
-    let of_group = ConsumerProgressArgs::of_group(group, cluster.as_deref());
+    let masters_with_group = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
+    let progress_args = ConsumerProgressArgs::of_group(group, cluster.as_deref());
     let (lags, members, progress) = tokio::join!(
-        lag::read(cx, &holders, Scope::Group(group)),
-        members(cx, group),
-        progress(cx, &of_group)
+        lag::read(cx, &masters_with_group, Scope::Group(group)),
+        members_section(cx, group),
+        progress(cx, &progress_args)
     );
     let offline = Report::new(json!([])).line("No member is connected.");
     let unread = Report::default().line("The group has no offsets yet.");
-    let (members, progress) = (found_or(members, offline), found_or(progress, unread));
-    // The progress reports the masters that do not answer.
+    let (members, progress) = (
+        or_if_not_found(members, offline),
+        or_if_not_found(progress, unread),
+    );
+    // Errors are ignored here, because the progress section reports the masters that do not answer.
     let lag = lags
         .ok()
         .and_then(|(mut groups, _)| groups.pop())
         .unwrap_or_default();
-    let state = state(group, &found.sets, &members, &lag);
+    let state = summary_line(group, &found.sets, &members, &lag);
     let filters = match attached {
         Ok(attached) if attached.is_empty() => Report::new(json!([])),
         Ok(attached) => attachments_table(&attached),
         Err(failure) => Report::failed(failure),
     };
-    let parts = vec![
-        ("topics", topics(cx, &lag)),
+    let sections = vec![
+        ("topics", topics_section(cx, &lag)),
         ("members", members),
         ("filters", filters),
         ("progress", progress),
     ];
     let settings = settings::table(&found.sets);
-    Ok(description(cx, json!({ "group": group }), state, settings, parts).missing(found.missing))
+    Ok(
+        describe_report(cx, json!({ "group": group }), state, settings, sections)
+            .missing(found.missing),
+    )
 }
 
-fn state(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) -> String {
+fn summary_line(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) -> String {
     let is_paused = |set: &&SetSettings| set.values.get("consumeEnable") == Some(&json!(false));
     let paused = Vec::from_iter(sets.iter().filter(is_paused).map(|set| set.broker.as_str()));
     let state = match members.json().as_array().map(Vec::len) {
@@ -314,7 +324,7 @@ fn state(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) ->
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
-fn topics(cx: &Context, group: &GroupLag) -> Report {
+fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
         ("#Topic", "topic", |(topic, _)| same(topic.as_str())),
@@ -329,14 +339,14 @@ fn topics(cx: &Context, group: &GroupLag) -> Report {
     }
 }
 
-fn found_or(outcome: Outcome, otherwise: Report) -> Report {
+fn or_if_not_found(outcome: Outcome, otherwise: Report) -> Report {
     outcome.unwrap_or_else(|failure| match failure.kind() {
         FailureKind::NotFound => otherwise,
         _ => Report::failed(failure),
     })
 }
 
-async fn members(cx: &Context, group: &str) -> Outcome {
+async fn members_section(cx: &Context, group: &str) -> Outcome {
     let members = cx.admin.full_consumer_connections(group, None).await?;
     Ok(Report::default().columns(
         &Vec::from_iter(&members.connection_set),
@@ -364,22 +374,27 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
     }
     let before = group_stats(cx, &args.group, Some(&topic)).await;
     let done = reset.run(cx, &target).await?;
-    let line = what_moved(args, &topic, &done.queues, &before.unwrap_or_default());
+    let line = seek_summary(args, &topic, &done.queues, &before.unwrap_or_default());
     Ok(offsets::report(Some(line), done))
 }
 
-/// Leaves the lag out if the group's earlier offsets are not known.
-fn what_moved(args: &SeekArgs, topic: &str, moved: &Moved, before: &ConsumeStats) -> String {
-    let offsets = match moved {
+/// Summarizes a seek in one line. Omits the change in lag if the group's earlier offsets are not known.
+fn seek_summary(
+    args: &SeekArgs,
+    topic: &str,
+    new_offsets: &Moved,
+    before: &ConsumeStats,
+) -> String {
+    let offsets = match new_offsets {
         Moved::Online(queues) => Vec::from_iter(queues.iter().map(|(queue, to)| (queue, *to))),
         Moved::Offline(resets) => {
             Vec::from_iter(resets.iter().map(|reset| (&reset.queue, reset.new_offset)))
         }
     };
     let lags = offsets.iter().try_fold((0, 0), |(old, new), (queue, to)| {
-        let was = before.offset_table.get(*queue)?;
-        let lag_at = |offset: i64| (was.broker_offset - offset).max(0);
-        Some((old + lag_at(was.consumer_offset), new + lag_at(*to)))
+        let previous = before.offset_table.get(*queue)?;
+        let lag_at = |offset: i64| (previous.broker_offset - offset).max(0);
+        Some((old + lag_at(previous.consumer_offset), new + lag_at(*to)))
     });
     let lags = lags.map(|(old, new)| format!(" Its lag there goes from {old} to {new}."));
     format!(

@@ -1,6 +1,7 @@
-//! The verbs of `mqadmin group` that concern one topic or one queue.
+//! The verbs of `mqadmin group` that concern one topic or one queue: `skip`, `move` and `mode`. They reuse
+//! `skipMessage`, `setQueueOffset` and `setConsumeMode`, with the group as a positional argument.
 
-use super::OfGroup;
+use super::WithPositionalGroup;
 use crate::commands::minimq::queue_offset::{SetQueueOffsetArgs, SkipMessageArgs, set, skip};
 use crate::commands::rocketmq::consume_mode::{SetConsumeModeArgs, set_mode_at};
 use crate::syntax::command::{CommandSpec, Run};
@@ -10,7 +11,9 @@ pub(super) const SKIP: CommandSpec = CommandSpec {
     about: "Move a group past the one message that blocks a queue",
     example: "group skip billing -t Orders -b broker-a --queue 0 --offset 17 --dead-letter",
     danger: Some("moves the group past a message that it has not consumed"),
-    run: &Run::of(async |cx, args: &OfGroup<SkipMessageArgs>| skip(cx, &args.flat).await),
+    run: &Run::of(async |cx, args: &WithPositionalGroup<SkipMessageArgs>| {
+        skip(cx, &args.flat).await
+    }),
 };
 
 pub(super) const MOVE: CommandSpec = CommandSpec {
@@ -18,7 +21,9 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     about: "Move a group to an offset in one queue",
     example: "group move billing -t Orders -b broker-a --queue 0 --from 17 --to 20",
     danger: Some("moves the group: messages are consumed again or skipped"),
-    run: &Run::of(async |cx, args: &OfGroup<SetQueueOffsetArgs>| set(cx, &args.flat).await),
+    run: &Run::of(async |cx, args: &WithPositionalGroup<SetQueueOffsetArgs>| {
+        set(cx, &args.flat).await
+    }),
 };
 
 pub(super) const MODE: CommandSpec = CommandSpec {
@@ -26,7 +31,7 @@ pub(super) const MODE: CommandSpec = CommandSpec {
     about: "Let a group's stock Java consumers pull, or receive single messages",
     example: "group mode billing -t Orders --mode pop",
     danger: None,
-    run: &Run::of(async |cx, args: &OfGroup<SetConsumeModeArgs>| {
+    run: &Run::of(async |cx, args: &WithPositionalGroup<SetConsumeModeArgs>| {
         let target = args.flat.target.or_only_cluster(cx).await?;
         set_mode_at(cx, &args.flat, &target).await
     }),

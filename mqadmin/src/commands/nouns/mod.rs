@@ -1,4 +1,5 @@
-//! Commands of the form `NOUN VERB NAME`. They call the same functions as the flat commands, such as `updateTopic`.
+//! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`. They call the same functions as the "flat"
+//! commands, which have RocketMQ-style single-word names such as `updateTopic`.
 
 mod archive;
 mod broker;
@@ -43,14 +44,14 @@ pub(crate) const NOUNS: &[Noun] = &[
 
 pub(crate) struct Noun {
     pub(crate) name: &'static str,
-    /// Its plural, and what other tools call it.
+    /// Other accepted names: the plural, and the terms of other tools.
     synonyms: &'static [&'static str],
     pub(crate) verbs: &'static [Verb],
 }
 
 pub(crate) enum Verb {
     /// A command whose name is the noun and the verb.
-    Own(CommandSpec),
+    Command(CommandSpec),
     /// A verb, and the flat command that it stands for.
     Alias(&'static str, &'static str),
 }
@@ -75,20 +76,20 @@ impl Noun {
 impl Verb {
     pub(crate) fn word(&self) -> &'static str {
         match self {
-            Self::Own(spec) => spec.name.rsplit(' ').next().unwrap_or_default(),
+            Self::Command(spec) => spec.name.rsplit(' ').next().unwrap_or_default(),
             Self::Alias(word, _) => word,
         }
     }
 }
 
-/// Turns an option of a flat command into the name that follows the verb.
+/// Turns an option of a flat command into a positional argument, which follows the verb.
 fn positional(option: Arg) -> Arg {
     option.short(None).long(None)
 }
 
 #[derive(Args)]
 #[command(mut_arg("group", positional))]
-struct OfGroup<A: Args> {
+struct WithPositionalGroup<A: Args> {
     #[command(flatten)]
     flat: A,
 }
@@ -97,22 +98,25 @@ fn optional_cluster(option: Arg) -> Arg {
     option.help("The cluster; needed only if there are several")
 }
 
-/// What `describe` prints. A person wants the state first, while scripts get the settings first.
-fn description(
+/// Assembles the output of a `describe` verb. A terminal gets the summary line first and the settings last; scripts get
+/// the settings first and no summary.
+fn describe_report(
     cx: &Context,
     json: Value,
-    state: String,
+    summary: String,
     settings: Report,
-    mut parts: Vec<(&str, Report)>,
+    mut sections: Vec<(&str, Report)>,
 ) -> Report {
     let mut report = Report::new(json);
     if cx.is_on_terminal() {
-        report = report.line(state);
-        parts.push(("settings", settings));
+        report = report.line(summary);
+        sections.push(("settings", settings));
     } else {
-        parts.insert(0, ("settings", settings));
+        sections.insert(0, ("settings", settings));
     }
-    parts
+    sections
         .into_iter()
-        .fold(report, |report, (name, part)| report.section(name, part))
+        .fold(report, |report, (name, section)| {
+            report.section(name, section)
+        })
 }

@@ -1,9 +1,10 @@
-//! `mqadmin quota`.
+//! The verbs of `mqadmin quota`, which list, set and remove rate limits. A quota is stored as an attribute of its
+//! owner: a topic, a consumer group or a user.
 
 use clap::{Args, ValueEnum};
 use minimq_protocol::internal::attributes::{CONSUME_RATE, SEND_BYTES, SEND_RATE};
 
-use super::differences::compared;
+use super::differences::with_value_diff;
 use super::settings::{Changes, Setting};
 use super::{Noun, Verb, group, optional_cluster, topic};
 use crate::commands::minimq::quotas::{UpdateAccountQuotaArgs, update_account};
@@ -20,7 +21,7 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["quotas"],
     verbs: &[
         Verb::Alias("list", "quotaStatus"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "quota set",
             about: "Limit how fast a topic, group or user may send or consume at each broker",
             example: "quota set user shop send.rate=1000 consume.rate=2000",
@@ -29,7 +30,7 @@ pub(super) const NOUN: Noun = Noun {
                 change(cx, &args.owner, Changes::new(&args.limits, &[])?).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "quota unset",
             about: "Remove quotas of a topic, group or user",
             example: "quota unset topic Orders send.rate",
@@ -124,5 +125,5 @@ async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Ta
                 .map(|(_, accounts)| of_attributes(accounts.get(name))),
         ))
     };
-    compared(cx, &changes.keys(), read, update_account(cx, &args)).await
+    with_value_diff(cx, &changes.keys(), read, update_account(cx, &args)).await
 }

@@ -1,5 +1,5 @@
-//! `user grant` and `user revoke`. A broker replaces all entries of a resource at once, so these verbs read them, and send them back
-//! with the actions changed.
+//! `mqadmin user grant` and `user revoke`, which edit the entries of a user's access policy. A broker replaces all
+//! entries of a resource at once, so both verbs read the entries, change their actions, and write them back.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::options::values::{List, WrongValue};
 use crate::queries::settings::policy_type;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-const POLICY: &str = "Custom";
+const POLICY_TYPE: &str = "Custom";
 const ALL: &str = "All";
 
 pub(super) const GRANT: CommandSpec = CommandSpec {
@@ -65,31 +65,38 @@ struct GrantArgs {
     source_ip: Option<List>,
 }
 
-/// The single actions that a name stands for.
-fn named(name: &str) -> impl Iterator<Item = &'static str> {
-    let is_meant = move |known: &&str| {
+/// The actions that a name stands for: one action, all of them for `All`, or none for an unknown name.
+fn expand_action(name: &str) -> impl Iterator<Item = &'static str> {
+    let is_match = move |known: &&str| {
         [*known, ALL]
             .iter()
             .any(|known| known.eq_ignore_ascii_case(name.trim()))
     };
-    Actions::ALL.names().filter(is_meant)
+    Actions::ALL.names().filter(is_match)
 }
 
 fn parse_actions(text: &str) -> Result<ActionNames, WrongValue> {
-    match text.split(',').find(|name| named(name).next().is_none()) {
+    match text
+        .split(',')
+        .find(|name| expand_action(name).next().is_none())
+    {
         Some(wrong) => Err(WrongValue::new(
             wrong,
             "Pub, Sub, Create, Update, Delete, Get, List or All",
         )),
-        None => Ok(text.split(',').flat_map(named).collect()),
+        None => Ok(text.split(',').flat_map(expand_action).collect()),
     }
 }
 
 fn actions_of(entry: &PolicyEntryInfo) -> ActionNames {
-    entry.actions.iter().flat_map(|name| named(name)).collect()
+    entry
+        .actions
+        .iter()
+        .flat_map(|name| expand_action(name))
+        .collect()
 }
 
-fn names(actions: &ActionNames) -> Vec<String> {
+fn collapse_actions(actions: &ActionNames) -> Vec<String> {
     if actions.len() == Actions::NAMED.len() {
         return vec![ALL.to_owned()];
     }
@@ -117,12 +124,12 @@ impl RightArgs {
         entry.decision.eq_ignore_ascii_case(self.decision())
     }
 
-    /// Such as `Allow Pub,Sub on Topic:Orders`.
+    /// Describes the rule, such as `Allow Pub,Sub on Topic:Orders`.
     fn rule(&self, resources: &str) -> String {
         format!(
             "{} {} on {resources}",
             self.decision(),
-            names(&self.actions).join(",")
+            collapse_actions(&self.actions).join(",")
         )
     }
 
@@ -135,29 +142,29 @@ impl RightArgs {
         Ok(acl
             .policies
             .into_iter()
-            .filter(|policy| policy_type(policy) == POLICY)
+            .filter(|policy| policy_type(policy) == POLICY_TYPE)
             .flat_map(|policy| policy.entries)
             .collect())
     }
 
-    /// Lets `edit` change the entries of each resource, at each broker. Entries without actions go.
+    /// Applies `edit` to the entries of each resource, at each broker. Entries left without actions are deleted.
     async fn edit(
         &self,
         cx: &Context,
-        result: &str,
+        result_text: &str,
         edit: impl Fn(&str, &mut Vec<PolicyEntryInfo>),
     ) -> Outcome {
         let target = self.target.or_only_cluster(cx).await?;
-        // An address needs no name server.
-        let places = cx.places(None).await.unwrap_or_default();
+        // Ignore errors: a broker given by its address must work without a name server.
+        let brokers = cx.places(None).await.unwrap_or_default();
         let change = async |addr: &str| {
-            // A slave may be behind, and must not bring back a right that is gone.
+            // Read from the master: a lagging slave's entries could bring back a revoked right.
             let present = self
-                .entries(cx, master_of(&places, addr).unwrap_or(addr))
+                .entries(cx, master_of(&brokers, addr).unwrap_or(addr))
                 .await?;
             let (mut kept, mut emptied) = (Vec::new(), Vec::new());
             for resource in self.resources() {
-                let mut entries = Vec::from_iter(of_resource(&present, resource).cloned());
+                let mut entries = Vec::from_iter(entries_for_resource(&present, resource).cloned());
                 edit(resource, &mut entries);
                 entries.retain(|entry| !entry.actions.is_empty());
                 if entries.is_empty() {
@@ -167,11 +174,11 @@ impl RightArgs {
             }
             self.store(cx, addr, kept, &emptied).await
         };
-        let report = change_everywhere(cx, &target, result, change).await?;
+        let report = change_everywhere(cx, &target, result_text, change).await?;
         let rule = self.rule(&Vec::from_iter(self.resources()).join(", "));
         Ok(report
             .without_text()
-            .line(format!("user {}: {result} {rule}", self.user)))
+            .line(format!("user {}: {result_text} {rule}", self.user)))
     }
 
     async fn store(
@@ -185,14 +192,14 @@ impl RightArgs {
         acl.subject = self.subject();
         if !entries.is_empty() {
             let mut policy = PolicyInfo::default();
-            policy.policy_type = Some(POLICY.to_owned());
+            policy.policy_type = Some(POLICY_TYPE.to_owned());
             policy.entries = entries;
             acl.policies.push(policy);
             cx.admin.update_acl(addr, &acl).await?;
         }
         for resource in emptied {
             cx.admin
-                .delete_acl_entry(addr, &acl.subject, POLICY, resource)
+                .delete_acl_entry(addr, &acl.subject, POLICY_TYPE, resource)
                 .await?;
         }
         Ok(())
@@ -203,7 +210,7 @@ impl RightArgs {
         let mut warnings = Vec::new();
         for resource in self.resources() {
             for action in &self.actions {
-                // Brokers answer only for single resources, and not to every account.
+                // Ignore errors: brokers check only single resources, and not every account may ask.
                 if let Ok(verdict) = cx
                     .admin
                     .check_access(addr, &self.user, action, resource, None)
@@ -221,15 +228,15 @@ impl RightArgs {
     }
 }
 
-fn master_of<'p>(places: &'p [Place], addr: &str) -> Option<&'p str> {
-    let member = places.iter().find(|place| place.addr == addr)?;
-    let master = places
+fn master_of<'p>(brokers: &'p [Place], addr: &str) -> Option<&'p str> {
+    let member = brokers.iter().find(|broker| broker.addr == addr)?;
+    let master = brokers
         .iter()
-        .find(|place| place.broker == member.broker && place.id == 0)?;
+        .find(|broker| broker.broker == member.broker && broker.id == 0)?;
     Some(&master.addr)
 }
 
-fn of_resource<'e>(
+fn entries_for_resource<'e>(
     entries: &'e [PolicyEntryInfo],
     resource: &str,
 ) -> impl Iterator<Item = &'e PolicyEntryInfo> + use<'e> {
@@ -251,11 +258,11 @@ async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outc
                 granted.append(&mut actions_of(entry));
                 entry.actions.clear();
             } else {
-                entry.actions = names(&(&actions_of(entry) - &right.actions));
+                entry.actions = collapse_actions(&(&actions_of(entry) - &right.actions));
             }
         }
         let mut entry = PolicyEntryInfo::default();
-        entry.actions = names(&granted);
+        entry.actions = collapse_actions(&granted);
         entry.decision = right.decision().to_owned();
         entry.resource = resource.to_owned();
         entry.source_ips.clone_from(&addresses);
@@ -266,7 +273,7 @@ async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outc
 
 async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
     let target = right.target.or_only_cluster(cx).await?;
-    let is_meant = |entry: &PolicyEntryInfo| {
+    let is_match = |entry: &PolicyEntryInfo| {
         right.has_decision(entry) && !actions_of(entry).is_disjoint(&right.actions)
     };
     for resource in right.resources() {
@@ -276,13 +283,13 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
             right.user
         );
         let exists = async |addr: &str| {
-            Ok(of_resource(&right.entries(cx, addr).await?, resource).any(is_meant))
+            Ok(entries_for_resource(&right.entries(cx, addr).await?, resource).any(is_match))
         };
         check_exists(cx, &target, &what, exists).await?;
     }
     let remove = |_: &str, entries: &mut Vec<PolicyEntryInfo>| {
-        for entry in entries.iter_mut().filter(|entry| is_meant(entry)) {
-            entry.actions = names(&(&actions_of(entry) - &right.actions));
+        for entry in entries.iter_mut().filter(|entry| is_match(entry)) {
+            entry.actions = collapse_actions(&(&actions_of(entry) - &right.actions));
         }
     };
     let report = right.edit(cx, "revoked", remove).await?;

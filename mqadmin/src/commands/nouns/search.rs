@@ -1,4 +1,6 @@
-//! `topic search`. A key or an id is looked up in the brokers' index; any other search reads the topic.
+//! `mqadmin topic search`. A key or an id is looked up in the brokers' index; any other search scans the topic. A
+//! message's "location" says where it is now: in a queue of its topic, or elsewhere, such as among timed messages,
+//! retries or dead letters.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -23,7 +25,7 @@ use crate::queries::messages::BROKERS_MOST;
 use crate::queries::selection::Selection;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-const MORE: &str = "There may be more: --end shows older ones.";
+const TRUNCATED_HINT: &str = "There may be more: --end shows older ones.";
 
 pub(super) const SEARCH: CommandSpec = CommandSpec {
     name: "topic search",
@@ -68,31 +70,33 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
     };
     let Some(topic) = topic else {
         cx.expect_all_sets(Needs::AnyMember).await?;
-        return Ok(locations(search.run(cx).await?, selection));
+        return Ok(locations_report(search.run(cx).await?, selection));
     };
     cx.expect_sets_of(topic).await?;
-    // Scripts get the messages in the topic's queues, which is also all that other brokers can find.
+    // Scripts get the messages in the topic's queues. Brokers that do not report locations can find only those.
     match search
         .run(cx)
         .await
         .ok()
         .filter(|found| !found.is_unsupported)
     {
-        Some(found) if cx.is_on_terminal() && args.key.is_some() => Ok(locations(found, selection)),
+        Some(found) if cx.is_on_terminal() && args.key.is_some() => {
+            Ok(locations_report(found, selection))
+        }
         Some(found) => Ok(with_locations(
-            in_queues(cx, args, topic, key).await?,
+            search_queues(cx, args, topic, key).await?,
             found,
             cx.form,
         )),
         None => {
-            let gap = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` and `mqadmin dlq list`";
-            let report = in_queues(cx, args, topic, key).await?;
-            Ok(report.with_warnings(cx.is_on_terminal().then(|| gap.to_owned())))
+            let warning = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` and `mqadmin dlq list`";
+            let report = search_queues(cx, args, topic, key).await?;
+            Ok(report.with_warnings(cx.is_on_terminal().then(|| warning.to_owned())))
         }
     }
 }
 
-fn locations(found: KeyMatches, selection: &Selection) -> Report {
+fn locations_report(found: KeyMatches, selection: &Selection) -> Report {
     let json = json!({
         "locations": Vec::from_iter(found.messages.iter().map(location_json)),
         "stopped": found.is_cut.then_some("max"),
@@ -100,7 +104,7 @@ fn locations(found: KeyMatches, selection: &Selection) -> Report {
     Report::new(json)
         .lines(found.messages.iter().flat_map(location_lines))
         .line(format!("{} found", found.messages.len()))
-        .lines(found.is_cut.then(|| MORE.to_owned()))
+        .lines(found.is_cut.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
         .missing(found.missing)
 }
@@ -153,12 +157,13 @@ fn location_json(
     })
 }
 
-/// Adds what a search of the topic's queues cannot show, without changing its text or its exit status.
+/// Adds the locations to the report of a search in the topic's queues, as JSON and warnings only. The report's text and
+/// exit status stay the same.
 fn with_locations(report: Report, found: KeyMatches, form: Form) -> Report {
     let mut warnings = found.missing;
-    warnings.retain(|gap| !report.not_done().contains(gap));
+    warnings.retain(|warning| !report.not_done().contains(warning));
     if found.is_cut && report.json()["stopped"].is_null() {
-        warnings.push(MORE.to_owned());
+        warnings.push(TRUNCATED_HINT.to_owned());
     }
     for located in &found.messages {
         if form == Form::Text && located.location.stage != Stage::Queued {
@@ -172,7 +177,7 @@ fn with_locations(report: Report, found: KeyMatches, form: Form) -> Report {
         .with_warnings(warnings)
 }
 
-async fn in_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
+async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
     let scan = &args.scan;
     let selection = Selection::new(&scan.period, &scan.content)?;
     let range = scan.period.range();
@@ -194,7 +199,7 @@ async fn in_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> O
             Ok(found)
         })
         .await?;
-    let is_cut = answers.iter().any(|(_, found)| found.len() >= BROKERS_MOST);
+    let is_truncated = answers.iter().any(|(_, found)| found.len() >= BROKERS_MOST);
     let mut found = Vec::new();
     for (addr, messages) in &answers {
         let set = route.each_broker().find(|(_, known)| known == addr);
@@ -209,7 +214,7 @@ async fn in_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> O
     found.sort_by_key(|(_, message)| {
         std::cmp::Reverse((message.stored_ms(), message.queue_offset()))
     });
-    let has_more = is_cut || found.len() > scan.max;
+    let has_more = is_truncated || found.len() > scan.max;
     found.truncate(scan.max);
     let (mut messages, mut lines) = (Vec::new(), Vec::new());
     for (set, message) in &found {
@@ -230,12 +235,13 @@ async fn in_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> O
     Ok(Report::new(json)
         .lines(lines)
         .line(format!("{} found", found.len()))
-        .lines(has_more.then(|| MORE.to_owned()))
+        .lines(has_more.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
         .missing(missing))
 }
 
-/// A terminal gets the states in words, also for groups without members.
+/// One line per group that says whether it has consumed the message. A terminal gets the state in plain words, also for
+/// groups without members.
 async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
     let states = if cx.is_on_terminal() {
         group_states(cx, message).await
@@ -256,12 +262,13 @@ async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<
     lines.collect()
 }
 
-/// A broker's id has a position in the log, and the address of the master of that time. The present one is asked instead, which has
-/// the same log. Other sets have no message there, or one with another id.
+/// Looks up a broker-assigned id, which holds a commit log offset and the address of the master that stored the
+/// message. The broker at `addr` is asked instead, since a later master of that broker set has the same log. Other sets
+/// have no message at that offset, or one with another id.
 async fn by_offset_id(cx: &Context, addr: &str, lookup: MessageLookup<'_>) -> Option<Delivery> {
     let id: OffsetId = lookup.key.parse().ok()?;
     let message = cx.admin.message_at(addr, id.physical_offset).await.ok()?;
-    let is_meant = message.offset_id().eq_ignore_ascii_case(lookup.key)
+    let is_match = message.offset_id().eq_ignore_ascii_case(lookup.key)
         && message.record().topic() == lookup.topic;
-    is_meant.then_some(message)
+    is_match.then_some(message)
 }

@@ -1,4 +1,6 @@
-//! `--set` and `--unset`, which take the keys that `describe` shows.
+//! Settings for the verbs `create`, `alter` and `describe`: parses `--set KEY=VALUE` and `--unset KEY`, checks them
+//! against the existing topic or group, and prints the table of settings. Each broker set (a master and its slaves) has
+//! its own copy of the settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -21,7 +23,7 @@ use crate::queries::settings::{Settings, of_topic, value_text};
 
 pub(super) const RESERVE_TIME: &str = "reserve.time";
 
-/// How the keys end whose values are lengths of time, and their units.
+/// Suffixes of the keys whose values are durations, each with the unit that brokers expect.
 const TIME_UNITS: &[(&str, Duration)] = &[
     ("Millis", Duration::from_millis(1)),
     ("Mills", Duration::from_millis(1)),
@@ -52,7 +54,7 @@ impl FromStr for Setting {
     }
 }
 
-/// The number that brokers take for a permission's word, or for a time with a unit.
+/// Converts a permission such as `read-only`, or a duration such as `2m`, to the number that brokers expect.
 fn as_number(key: &str, value: &str) -> Option<String> {
     if key == "perm" {
         return Some(choice(value, dialect::PERMISSIONS).ok()?.to_string());
@@ -103,7 +105,7 @@ impl Changes {
         self.0.keys().cloned().collect()
     }
 
-    /// Takes out a setting that is no attribute.
+    /// Removes and parses a key that is a fixed field of the topic or group, and not an attribute.
     pub(super) fn take<T, E: Display>(
         &mut self,
         key: &str,
@@ -120,7 +122,7 @@ impl Changes {
         }
     }
 
-    /// What is left, in the form `+key=value,-key`.
+    /// The keys that `take` has not removed, as attribute changes in the form `+key=value,-key`.
     pub(super) fn attributes(&self) -> Result<Option<String>, Failure> {
         let parts = Vec::from_iter(self.0.iter().map(|(key, value)| match value {
             Some(value) => format!("+{key}={value}"),
@@ -135,7 +137,8 @@ impl Changes {
         Ok((!parts.is_empty()).then(|| parts.join(",")))
     }
 
-    /// Lets `create` be repeated, but not change what exists. Returns what it will have done.
+    /// Makes `create` idempotent: fails if the topic or group exists with other values. Returns the words for the
+    /// report: "created" or "already exists".
     pub(super) async fn check_create(
         &self,
         cx: &Context,
@@ -144,12 +147,12 @@ impl Changes {
         target: &Target,
     ) -> Result<&'static str, Failure> {
         let sets = present_settings(cx, kind, name, target).await?;
-        for (key, wanted) in &self.0 {
-            let wanted = wanted.as_ref().map(|value| canonical(key, value));
+        for (key, requested) in &self.0 {
+            let requested = requested.as_ref().map(|value| canonical(key, value));
             if sets
                 .iter()
                 .flatten()
-                .any(|values| values.get(key) != wanted.as_ref())
+                .any(|values| values.get(key) != requested.as_ref())
             {
                 let noun = kind.noun();
                 return Err(Failure::Refused(format!(
@@ -177,7 +180,7 @@ impl Changes {
                 "say what to change, for example with --set KEY=VALUE".to_owned(),
             ));
         }
-        if placed_topic(cx, kind, name, target)
+        if topic_in_catalog(cx, kind, name, target)
             .await?
             .is_some_and(|topic| !topic.copies.is_empty())
         {
@@ -189,7 +192,7 @@ impl Changes {
     }
 }
 
-async fn placed_topic(
+async fn topic_in_catalog(
     cx: &Context,
     kind: Kind,
     name: &str,
@@ -201,14 +204,14 @@ async fn placed_topic(
     }
 }
 
-/// Those of each set that has the topic or group, and `None` for each that would get it.
+/// The current settings at each set that has the topic or group, and `None` for each set that would get it.
 async fn present_settings(
     cx: &Context,
     kind: Kind,
     name: &str,
     target: &Target,
 ) -> Result<Vec<Option<Settings>>, Failure> {
-    if let Some(topic) = placed_topic(cx, kind, name, target).await? {
+    if let Some(topic) = topic_in_catalog(cx, kind, name, target).await? {
         let order = kind.settings_at_name_servers(cx, name).await?;
         let with_order = |copy| of_topic(copy).into_iter().chain(order.clone()).collect();
         return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());
@@ -220,8 +223,8 @@ async fn present_settings(
     Ok(sets)
 }
 
-/// Those of each set that has the topic or group.
-pub(super) async fn of_holders(
+/// The current settings at each set that has the topic or group.
+pub(super) async fn read_existing(
     cx: &Context,
     kind: Kind,
     name: &str,
@@ -231,23 +234,28 @@ pub(super) async fn of_holders(
     Ok(sets.into_iter().flatten().collect())
 }
 
-/// Makes the spellings of one value equal.
+/// Normalizes a value, so that different spellings of it compare equal.
 fn canonical(key: &str, value: &str) -> Value {
     let hours = whole_hours(value).filter(|_| key == RESERVE_TIME);
     let text = hours.map_or_else(|| value.to_owned(), |hours| hours.to_string());
     serde_json::from_str(&text).unwrap_or_else(|_| text.into())
 }
 
-pub(super) fn done(kind: Kind, name: &str, result: &str, brokers: &[String]) -> Report {
+pub(super) fn result_report(
+    kind: Kind,
+    name: &str,
+    result_text: &str,
+    brokers: &[String],
+) -> Report {
     let noun = kind.noun();
-    // With a catalog, a change is made even if its only set is down.
-    let place = if brokers.is_empty() {
+    // The cluster's catalog of settings accepts a change even if the only affected set is down.
+    let location = if brokers.is_empty() {
         "the catalog".to_owned()
     } else {
         brokers.join(", ")
     };
     Report::new(json!({ noun: name, "brokers": brokers }))
-        .line(format!("{noun} {name} {result} at {place}"))
+        .line(format!("{noun} {name} {result_text} at {location}"))
 }
 
 struct SettingRow<'s> {
@@ -257,24 +265,28 @@ struct SettingRow<'s> {
     differs: bool,
 }
 
-/// A key on which the sets differ has a row for each value.
+/// The table of settings. A key on which the sets differ has a row for each value.
 pub(super) fn table(sets: &[SetSettings]) -> Report {
     let mut rows = Vec::new();
     for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
-        let mut holders: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        let mut sets_by_value: BTreeMap<_, Vec<&str>> = BTreeMap::new();
         for set in sets {
-            holders
+            sets_by_value
                 .entry(set.values.get(key).map(|value| value_text(Some(value))))
                 .or_default()
                 .push(&set.broker);
         }
-        let differs = holders.len() > 1;
-        rows.extend(holders.into_iter().map(|(value, brokers)| SettingRow {
-            key,
-            value,
-            brokers,
-            differs,
-        }));
+        let differs = sets_by_value.len() > 1;
+        rows.extend(
+            sets_by_value
+                .into_iter()
+                .map(|(value, brokers)| SettingRow {
+                    key,
+                    value,
+                    brokers,
+                    differs,
+                }),
+        );
     }
     Report::default().columns(
         &rows,

@@ -1,4 +1,5 @@
-//! `mqadmin timer`.
+//! The verbs of `mqadmin timer`, which list and recall timed messages: messages that a broker holds back until their
+//! delivery time.
 
 use clap::Args;
 
@@ -10,26 +11,30 @@ pub(super) const NOUN: Noun = Noun {
     name: "timer",
     synonyms: &["timers"],
     verbs: &[
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "timer list",
             about: "List the timed messages that wait for a topic, the next one first",
             example: "timer list Orders --key order-17",
             danger: None,
-            run: &Run::of(async |cx, args: &OfTopic<TimerListArgs>| list(cx, &args.flat).await),
+            run: &Run::of(async |cx, args: &WithPositionalTopic<TimerListArgs>| {
+                list(cx, &args.flat).await
+            }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "timer recall",
             about: "Take back timed messages, so that they are never delivered",
             example: "timer recall Orders --key order-17",
             danger: Some("keeps the messages from ever being delivered"),
-            run: &Run::of(async |cx, args: &OfTopic<TimerRecallArgs>| recall(cx, &args.flat).await),
+            run: &Run::of(async |cx, args: &WithPositionalTopic<TimerRecallArgs>| {
+                recall(cx, &args.flat).await
+            }),
         }),
     ],
 };
 
 #[derive(Args)]
 #[command(mut_arg("topic", positional))]
-struct OfTopic<A: Args> {
+struct WithPositionalTopic<A: Args> {
     #[command(flatten)]
     flat: A,
 }

@@ -1,14 +1,15 @@
-//! `mqadmin topic`.
+//! The verbs of `mqadmin topic`. `create`, `alter`, `delete` and `describe` are implemented here; the others reuse
+//! other commands. A topic has queues and settings at one or more broker sets (each a master and its slaves).
 
 use clap::Args;
 use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::perm;
 use serde_json::{Value, json};
 
-use super::differences::compared;
+use super::differences::with_value_diff;
 use super::scaling;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, description, optional_cluster, positional, search};
+use super::{Noun, Verb, describe_report, optional_cluster, positional, search};
 use crate::commands::minimq::retention::{PurgeTopicArgs, purge};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::commands::shared::topic_stats;
@@ -32,42 +33,42 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["topics", "stream"],
     verbs: &[
         Verb::Alias("list", "topicList"),
-        Verb::Own(topic_stats::TOP),
-        Verb::Own(CommandSpec {
+        Verb::Command(topic_stats::TOP),
+        Verb::Command(CommandSpec {
             name: "topic describe",
             about: "Show a topic's settings, its size on each set, and its readers' lag",
             example: "topic describe Orders",
             danger: None,
             run: &Run::of(describe),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "topic create",
             about: "Create a topic",
             example: "topic create Orders --queues 4 --retention 30d",
             danger: None,
             run: &Run::of(async |cx, args: &CreateArgs| create(cx, &args.topic).await),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "topic alter",
             about: "Change a topic's queues (partitions) or settings, and keep the rest",
             example: "topic alter Orders --set dedup.window=2m",
             danger: None,
             run: &Run::of(alter),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "topic delete",
             about: "Delete a topic with its messages",
             example: "topic delete Orders",
             danger: Some("deletes the topic and all its queues"),
             run: &Run::of(delete),
         }),
-        Verb::Own(scaling::RESIZE),
+        Verb::Command(scaling::RESIZE),
         Verb::Alias("produce", "send"),
         Verb::Alias("consume", "consume"),
         Verb::Alias("tail", "tail"),
-        Verb::Own(search::SEARCH),
+        Verb::Command(search::SEARCH),
         Verb::Alias("trace", "queryMsgTraceById"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "topic purge",
             about: "Remove a topic's messages, and keep its groups and offsets",
             example: "topic purge Orders --before -7d",
@@ -104,7 +105,7 @@ struct TopicArgs {
     target: Target,
 }
 
-// `alter` has no -p: someone who means the permission of `updateTopic` would lose queues.
+// Only `create` has -p. In `updateTopic`, -p is the permission, so using it that way with `alter` would remove queues.
 #[derive(Args)]
 #[command(mut_arg("queues", |arg| arg.short('p')))]
 struct CreateArgs {
@@ -149,14 +150,14 @@ impl TopicArgs {
 async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
-    let result = changes
+    let result_text = changes
         .check_create(cx, Kind::Topic, &args.name, &target)
         .await?;
     let update = TopicUpdate {
         name: &args.name,
         ..TopicUpdate::default()
     };
-    patch(cx, update, changes, &target, result).await
+    patch(cx, update, changes, &target, result_text).await
 }
 
 async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome {
@@ -171,8 +172,8 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
         only_existing: true,
         ..TopicUpdate::default()
     };
-    let read = async |cx: &Context| settings::of_holders(cx, Kind::Topic, name, &target).await;
-    compared(
+    let read = async |cx: &Context| settings::read_existing(cx, Kind::Topic, name, &target).await;
+    with_value_diff(
         cx,
         &changes.keys(),
         read,
@@ -186,7 +187,7 @@ async fn patch(
     mut update: TopicUpdate<'_>,
     mut changes: Changes,
     target: &Target,
-    result: &str,
+    result_text: &str,
 ) -> Outcome {
     update.read_queues = changes.take("readQueueNums", within(0..=MAX_QUEUES))?;
     update.write_queues = changes.take("writeQueueNums", within(0..=MAX_QUEUES))?;
@@ -203,19 +204,22 @@ async fn patch(
     };
     let done = update.run(cx, target).await?;
     let brokers = Vec::from_iter(done.stored.into_iter().map(|stored| stored.addr));
-    Ok(settings::done(Kind::Topic, update.name, result, &brokers).missing(done.missing))
+    Ok(
+        settings::result_report(Kind::Topic, update.name, result_text, &brokers)
+            .missing(done.missing),
+    )
 }
 
 async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     let cluster = cluster_or_only(cx, args.cluster.as_deref()).await?;
     let done = delete_topic(cx, &args.topic, &cluster).await?;
-    let result = if done.warning.is_some() {
+    let result_text = if done.warning.is_some() {
         "does not exist"
     } else {
         "deleted"
     };
     Ok(
-        settings::done(Kind::Topic, &args.topic, result, &done.brokers)
+        settings::result_report(Kind::Topic, &args.topic, result_text, &done.brokers)
             .found_nothing(done.warning.is_some())
             .with_warnings(done.warning)
             .missing(done.missing),
@@ -227,18 +231,21 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let found = Kind::Topic.existing(cx, topic, &masters).await?;
-    let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
-    let sizes = sizes(cx, topic, &found.sets).await;
-    let readers = readers(cx, topic, &holders)
+    let masters_with_topic = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
+    let sizes = sizes_section(cx, topic, &found.sets).await;
+    let readers = groups_section(cx, topic, &masters_with_topic)
         .await
         .unwrap_or_else(Report::failed);
-    let state = state(topic, &found.sets, &sizes, &readers);
-    let parts = vec![("sets", sizes), ("groups", readers)];
+    let state = summary_line(topic, &found.sets, &sizes, &readers);
+    let sections = vec![("sets", sizes), ("groups", readers)];
     let settings = settings::table(&found.sets);
-    Ok(description(cx, json!({ "topic": topic }), state, settings, parts).missing(found.missing))
+    Ok(
+        describe_report(cx, json!({ "topic": topic }), state, settings, sections)
+            .missing(found.missing),
+    )
 }
 
-fn state(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) -> String {
+fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) -> String {
     let column = |table: &Report, name: &str| {
         let rows = table.json().as_array().into_iter().flatten();
         Vec::from_iter(rows.filter_map(|row| row[name].as_i64()))
@@ -264,7 +271,7 @@ fn state(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) ->
     format!("Topic {topic} is {access}, and has {messages} in {queues}.{lag}")
 }
 
-async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
+async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
     let answers = cx.all(sets, |set| Total::at(cx, &set.addr, topic)).await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {
@@ -273,7 +280,7 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
             Err(error) => missing.push(cx.reach.describe(&set.addr, &error.into())),
         }
     }
-    let leaves_some_out = rows.iter().any(|(set, total)| {
+    let omits_queues = rows.iter().any(|(set, total)| {
         let readable = set.values.get("readQueueNums").and_then(Value::as_i64);
         readable.is_some_and(|readable| readable > total.queues as i64)
     });
@@ -282,7 +289,7 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
     } else {
         "#Queues"
     };
-    let notice = leaves_some_out
+    let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().missing(missing).columns(
@@ -307,7 +314,7 @@ async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
         .lines(cx.is_on_terminal().then(|| SIZE_NOTE.to_owned()))
 }
 
-async fn readers(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
+async fn groups_section(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
     let (groups, missing) = lag::read(cx, masters, Scope::Topic(topic)).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
         ("#Group", "group", |group| same(&*group.group)),

@@ -1,9 +1,10 @@
-//! `mqadmin user`.
+//! The verbs of `mqadmin user`, which manage users and their rights. Most wrap a RocketMQ command such as `createUser`,
+//! with the user as a positional argument and the only cluster as the default target.
 
 use clap::Args;
 use serde_json::json;
 
-use super::differences::compared;
+use super::differences::with_value_diff;
 use super::{Noun, Verb, optional_cluster, positional, rights};
 use crate::commands::rocketmq::acl_policies::{self, GetAclArgs};
 use crate::commands::rocketmq::users::{
@@ -20,49 +21,51 @@ pub(super) const NOUN: Noun = Noun {
     synonyms: &["users"],
     verbs: &[
         Verb::Alias("list", "listUser"),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "user describe",
             about: "Show a user's type, status and policies",
             example: "user describe billing",
             danger: None,
-            run: &Run::of(async |cx, args: &Named<GetUserArgs>| describe(cx, &args.flat).await),
+            run: &Run::of(async |cx, args: &WithPositionalUser<GetUserArgs>| {
+                describe(cx, &args.flat).await
+            }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "user create",
             about: "Create a user, which has no rights until `user grant`",
             example: "user create billing --password -",
             danger: None,
-            run: &Run::of(async |cx, args: &Named<CreateUserArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalUser<CreateUserArgs>| {
                 create(cx, args.flat.clone()).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "user alter",
             about: "Change the password, type or status of a user",
             example: "user alter billing --status disable",
             danger: None,
-            run: &Run::of(async |cx, args: &Named<UpdateUserArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalUser<UpdateUserArgs>| {
                 alter(cx, args.flat.clone()).await
             }),
         }),
-        Verb::Own(CommandSpec {
+        Verb::Command(CommandSpec {
             name: "user delete",
             about: "Delete a user and its policies",
             example: "user delete billing",
             danger: Some("deletes the user and its policies"),
-            run: &Run::of(async |cx, args: &Named<DeleteUserArgs>| {
+            run: &Run::of(async |cx, args: &WithPositionalUser<DeleteUserArgs>| {
                 delete(cx, args.flat.clone()).await
             }),
         }),
-        Verb::Own(rights::GRANT),
-        Verb::Own(rights::REVOKE),
+        Verb::Command(rights::GRANT),
+        Verb::Command(rights::REVOKE),
         Verb::Alias("check", "aclCheck"),
     ],
 };
 
 #[derive(Args)]
 #[command(mut_arg("username", positional), mut_arg("cluster", optional_cluster))]
-struct Named<A: Args> {
+struct WithPositionalUser<A: Args> {
     #[command(flatten)]
     flat: A,
 }
@@ -92,7 +95,7 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
         let users = users.into_iter().filter_map(|(_, user)| user);
         Ok(Vec::from_iter(users.map(|user| of_user(&user))))
     };
-    let report = compared(cx, &keys, read, users::update(cx, &args)).await?;
+    let report = with_value_diff(cx, &keys, read, users::update(cx, &args)).await?;
     Ok(report.lines(
         args.password
             .is_some()
