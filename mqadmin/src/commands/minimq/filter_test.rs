@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::filter_deploy::{Parameter, name_and_version, parameters};
-use super::message_files::{Described, Lines};
+use super::message_files::{Lines, MessageSpec};
 use super::wasm::{LocalFilter, LogLine, Summary, read_module};
 use crate::commands::shared::formats::{message_json, message_line, value_of};
 use crate::connection::context::Context;
@@ -291,18 +291,18 @@ impl FilterTestArgs {
         refuse_without(self.bodies && self.file.is_none(), "--bodies", "--file")
     }
 
-    fn message_in(&self, line: &[u8]) -> Result<Described, String> {
+    fn message_in(&self, line: &[u8]) -> Result<MessageSpec, String> {
         if self.bodies {
             // Of indented JSON, some lines would fail and others would count as bodies.
             if matches!(line.trim_ascii(), b"{" | b"[") {
                 return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of bodies".to_owned());
             }
-            return Ok(Described {
+            return Ok(MessageSpec {
                 body: line.to_vec(),
-                ..Described::default()
+                ..MessageSpec::default()
             });
         }
-        Described::read(line)
+        MessageSpec::parse_json(line)
             .map_err(|why| format!("{why}. If each line is only a body, add --bodies"))
     }
 }
@@ -349,7 +349,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                 let wrong = |why: String| Failure::Usage(format!("{file} line {number}: {why}"));
                 let record = args
                     .message_in(&line)
-                    .and_then(|described| described.record(topic.unwrap_or_default()))
+                    .and_then(|described| described.to_record(topic.unwrap_or_default()))
                     .map_err(wrong)?;
                 let kept = keeps(&mut tally, &|| format!("line {number}"), &record);
                 if kept && prints {

@@ -1,4 +1,4 @@
-//! `--last`: the newest messages of a topic, whichever queues they are in.
+//! Implements the option `--last N`: finds the newest N matching messages across all queues of a topic.
 
 use minimq_client::Delivery;
 
@@ -8,7 +8,7 @@ use crate::options::values::check_range;
 use crate::queries::search::{Found, Search, readable};
 use crate::queries::selection::Selection;
 
-/// The messages are sorted in memory.
+/// Upper limit of `--last`, because the messages are sorted in memory.
 const MAX_LAST: usize = 10_000;
 
 pub(super) async fn newest(
@@ -17,7 +17,7 @@ pub(super) async fn newest(
     selection: &Selection,
     count: usize,
 ) -> Result<Found<Delivery>, Failure> {
-    let max = check_range(count, &(1..=MAX_LAST)).map_err(|wrong| wrong.of("--last"))?;
+    let max = check_range(count, &(1..=MAX_LAST)).map_err(|error| error.of("--last"))?;
     let search = Search {
         queues: &readable(cx, topic).await?,
         selection,

@@ -1,4 +1,5 @@
-//! Messages in files, one JSON object on each line. `consume` writes them, `send` and `filterTest` read them.
+//! Reads files of messages, with one JSON object on each line. mqadmin's `consume` writes such files; `send` and
+//! `filterTest` read them.
 
 use std::io::{BufRead, Cursor, Read};
 
@@ -15,12 +16,11 @@ use super::send_pipeline::MessageOrigin;
 use crate::failure::{Failure, cannot};
 use crate::output::text;
 
-/// Longest line, bytes.
-const MAX_LINE: u64 = 64 << 20;
+const MAX_LINE_BYTES: u64 = 64 << 20;
 
 /// A message as described by a line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Described {
+pub(crate) struct MessageSpec {
     pub(crate) topic: Option<String>,
     pub(crate) body: Vec<u8>,
     pub(crate) tags: Option<String>,
@@ -29,11 +29,11 @@ pub(crate) struct Described {
     pub(crate) delay_level: i32,
     pub(crate) flag: i32,
     pub(crate) queue_offset: i64,
-    pub(crate) original: MessageOrigin,
+    pub(crate) origin: MessageOrigin,
 }
 
-/// Fields that `consume` writes about the consumed message. They do not apply to the new one.
-const OF_THE_OLD_ONE: &[&str] = &[
+/// Fields that `consume` writes about the stored message. They do not apply to a message that is sent again.
+const IGNORED_FIELDS: &[&str] = &[
     "offsetId",
     "commitLogOffset",
     "reconsumeTimes",
@@ -67,11 +67,11 @@ fn open(path: &str) -> Result<Box<dyn Read>, Failure> {
     Ok(Box::new(file))
 }
 
-/// Reads up to `most` bytes without converting them.
-pub(crate) fn read_whole(path: &str, most: u64) -> Result<Vec<u8>, Failure> {
+/// Reads up to `max_bytes` bytes, without decoding them as text.
+pub(crate) fn read_whole(path: &str, max_bytes: u64) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     open(path)?
-        .take(most)
+        .take(max_bytes)
         .read_to_end(&mut bytes)
         .map_err(cannot("read", path))?;
     Ok(bytes)
@@ -89,7 +89,7 @@ impl Lines {
         Ok(Self { input, number: 0 })
     }
 
-    /// The next line without its end, and its number.
+    /// The next line's number, and its content without the line ending.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Vec<u8>)>, Failure> {
         loop {
             self.number += 1;
@@ -97,22 +97,22 @@ impl Lines {
             let read = self
                 .input
                 .by_ref()
-                .take(MAX_LINE)
+                .take(MAX_LINE_BYTES)
                 .read_until(b'\n', &mut line)
                 .map_err(|error| Failure::io("cannot read the next line", error))?;
             if read == 0 {
                 return Ok(None);
             }
-            let ended = line.pop_if(|last| *last == b'\n').is_some();
-            if !ended && read as u64 == MAX_LINE {
+            let has_newline = line.pop_if(|last| *last == b'\n').is_some();
+            if !has_newline && read as u64 == MAX_LINE_BYTES {
                 return Err(Failure::Usage(format!(
-                    "line {} has more than {MAX_LINE} bytes",
+                    "line {} has more than {MAX_LINE_BYTES} bytes",
                     self.number
                 )));
             }
             line.pop_if(|last| *last == b'\r');
             // The text has carriage returns instead of line feeds, as some spreadsheets on Macs write them.
-            if !ended && self.number == 1 && line.contains(&b'\r') {
+            if !has_newline && self.number == 1 && line.contains(&b'\r') {
                 let lines = line.split(|byte| *byte == b'\r').collect::<Vec<_>>();
                 self.input = Box::new(Cursor::new(lines.join(&b'\n')));
                 self.number = 0;
@@ -125,10 +125,10 @@ impl Lines {
     }
 }
 
-impl Described {
+impl MessageSpec {
     /// Parses a line of JSON: `body` (text) or `bodyHex`, and optionally `topic`, `tags`, `keys`, `properties`,
     /// `flag`.
-    pub(crate) fn read(line: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse_json(line: &[u8]) -> Result<Self, String> {
         let line = std::str::from_utf8(line)
             .map_err(|_| "it is not UTF-8: save the file as UTF-8".to_owned())?;
         let value: Value = serde_json::from_str(line).map_err(|error| {
@@ -136,35 +136,35 @@ impl Described {
             format!("no JSON: {error}; a message is one object on one line, as `jq -c '.[]'` makes of a list")
         })?;
         let object = value.as_object().ok_or("not a JSON object")?;
-        let (mut read, mut body, mut hex) = (Self::default(), None, None);
+        let (mut spec, mut body, mut hex) = (Self::default(), None, None);
         for (field, value) in object {
             match field.as_str() {
                 // `consume` writes null if there is no tag.
                 _ if value.is_null() => {}
-                "body" => body = Some(text_in(field, value)?.into_bytes()),
+                "body" => body = Some(string_field(field, value)?.into_bytes()),
                 "bodyHex" => {
                     let bytes = value.as_str().and_then(minimq_protocol::hex::decode);
                     hex = Some(bytes.ok_or("bodyHex is not hexadecimal")?);
                 }
-                "topic" => read.topic = Some(text_in(field, value)?),
+                "topic" => spec.topic = Some(string_field(field, value)?),
                 "tags" | "tag" => {
-                    read.tags = Some(text_in(field, value)?).filter(|tag| !tag.is_empty());
+                    spec.tags = Some(string_field(field, value)?).filter(|tag| !tag.is_empty());
                 }
-                "keys" | "key" => read.keys = keys_in(field, value)?,
-                "flag" => read.flag = number_in(field, value.as_i64())?,
-                "queueId" => read.original.queue_id = Some(number_in(field, value.as_i64())?),
-                "id" => read.original.id = Some(text_in(field, value)?),
-                "broker" => read.original.broker = Some(text_in(field, value)?),
-                "born" => read.original.born_ms = Some(number_in(field, value.as_i64())?),
-                "queueOffset" => read.queue_offset = number_in(field, value.as_i64())?,
+                "keys" | "key" => spec.keys = keys_field(field, value)?,
+                "flag" => spec.flag = integer_field(field, value.as_i64())?,
+                "queueId" => spec.origin.queue_id = Some(integer_field(field, value.as_i64())?),
+                "id" => spec.origin.id = Some(string_field(field, value)?),
+                "broker" => spec.origin.broker = Some(string_field(field, value)?),
+                "born" => spec.origin.born_ms = Some(integer_field(field, value.as_i64())?),
+                "queueOffset" => spec.queue_offset = integer_field(field, value.as_i64())?,
                 "properties" => {
                     let properties = value.as_object().ok_or("properties must be an object")?;
                     for (name, value) in properties.iter().filter(|(_, value)| !value.is_null()) {
                         let value = value.as_str().map_or(value.to_string(), str::to_owned);
-                        read.add_property(name, value)?;
+                        spec.add_property(name, value)?;
                     }
                 }
-                known if OF_THE_OLD_ONE.contains(&known) => {}
+                known if IGNORED_FIELDS.contains(&known) => {}
                 _ => {
                     return Err(format!(
                         "there is no field {field}; a message has body or bodyHex, and may have tags, keys, properties, flag, topic"
@@ -172,13 +172,13 @@ impl Described {
                 }
             }
         }
-        // An exported message has had its delay. Another one would let later messages overtake it.
+        // An exported message has already been delayed. A second delay would let later messages overtake it.
         if object.contains_key("stored") {
-            read.delay_level = 0;
-            read.properties.retain(|(name, _)| !is_timer_property(name));
+            spec.delay_level = 0;
+            spec.properties.retain(|(name, _)| !is_timer_property(name));
         }
-        read.body = hex.or(body).ok_or("it has neither body nor bodyHex")?;
-        Ok(read)
+        spec.body = hex.or(body).ok_or("it has neither body nor bodyHex")?;
+        Ok(spec)
     }
 
     fn add_property(&mut self, name: &str, value: String) -> Result<(), String> {
@@ -189,7 +189,7 @@ impl Described {
         match name {
             name::TAGS if self.tags.is_none() => self.tags = Some(value),
             name::KEYS if self.keys.is_empty() => self.keys = words(&value),
-            name::DELAY => self.delay_level = number_in(name, value.parse().ok())?,
+            name::DELAY => self.delay_level = integer_field(name, value.parse().ok())?,
             _ if is_reserved(name) => {}
             _ => self.properties.push((name.to_owned(), value)),
         }
@@ -197,7 +197,7 @@ impl Described {
     }
 
     /// Creates the message for `topic`.
-    pub(crate) fn message(self, topic: &str) -> Message {
+    pub(crate) fn into_message(self, topic: &str) -> Message {
         let mut message = Message::new(topic, self.body)
             .flag(self.flag)
             .delay_level(self.delay_level);
@@ -214,7 +214,7 @@ impl Described {
     }
 
     /// Creates the record that a broker would store, for testing filters.
-    pub(crate) fn record(&self, topic: &str) -> Result<MessageView, String> {
+    pub(crate) fn to_record(&self, topic: &str) -> Result<MessageView, String> {
         let mut joined = Vec::new();
         let mut add = |name: &str, value: &str| {
             joined.extend(name.bytes().chain([NAME_SEPARATOR]));
@@ -233,7 +233,7 @@ impl Described {
         let host = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
         let record = RecordFields {
             topic: self.topic.as_deref().unwrap_or(topic),
-            queue_id: self.original.queue_id.unwrap_or(0),
+            queue_id: self.origin.queue_id.unwrap_or(0),
             flag: self.flag,
             queue_offset: self.queue_offset,
             physical_offset: 0,
@@ -254,18 +254,18 @@ impl Described {
     }
 }
 
-fn text_in(field: &str, value: &Value) -> Result<String, String> {
+fn string_field(field: &str, value: &Value) -> Result<String, String> {
     let text = value.as_str().map(str::to_owned);
     text.ok_or_else(|| format!("{field} must be a string, in quotes"))
 }
 
-fn number_in<T: TryFrom<i64>>(field: &str, value: Option<i64>) -> Result<T, String> {
+fn integer_field<T: TryFrom<i64>>(field: &str, value: Option<i64>) -> Result<T, String> {
     let number = value.and_then(|number| T::try_from(number).ok());
     number.ok_or_else(|| format!("{field} must be a whole number"))
 }
 
 /// Several keys are given as a list, or as a text with blanks between them.
-fn keys_in(field: &str, value: &Value) -> Result<Vec<String>, String> {
+fn keys_field(field: &str, value: &Value) -> Result<Vec<String>, String> {
     let keys = match value {
         Value::String(text) => Some(words(text)),
         Value::Array(keys) => keys
@@ -288,8 +288,8 @@ mod tests {
     #[test]
     fn a_line_becomes_a_record_that_a_filter_can_read() {
         let line = r#"{"body":"hé","tags":"TagA","keys":["k1","k2"],"properties":{"price":7,"UNIQ_KEY":"X"},"queueOffset":3}"#;
-        let read = Described::read(line.as_bytes()).unwrap();
-        let record = read.record("Orders").unwrap();
+        let read = MessageSpec::parse_json(line.as_bytes()).unwrap();
+        let record = read.to_record("Orders").unwrap();
         assert_eq!(
             (record.topic(), record.tags(), record.keys()),
             ("Orders", Some("TagA"), Some("k1 k2"))
@@ -325,7 +325,7 @@ mod tests {
             r#"{"body":"x","tags":"A","keys":["k1","k2"]}"#,
             r#"{"body":"x","properties":{"TAGS":"A","KEYS":"k1 k2"}}"#,
         ] {
-            let read = Described::read(line.as_bytes()).unwrap();
+            let read = MessageSpec::parse_json(line.as_bytes()).unwrap();
             assert_eq!(read.tags.as_deref(), Some("A"), "{line}");
             assert_eq!(read.keys, ["k1", "k2"], "{line}");
             assert!(read.properties.is_empty(), "{line}");
@@ -371,13 +371,15 @@ mod tests {
                 "separator",
             ),
         ] {
-            let error = Described::read(line.as_bytes()).unwrap_err();
+            let error = MessageSpec::parse_json(line.as_bytes()).unwrap_err();
             assert!(error.contains(why), "{line}: {error}");
         }
-        let error = Described::read(b"{\"body\":\"caf\xe9\"}").unwrap_err();
+        let error = MessageSpec::parse_json(b"{\"body\":\"caf\xe9\"}").unwrap_err();
         assert!(error.contains("UTF-8"), "{error}");
         assert_eq!(
-            Described::read(br#"{"bodyHex":"00ff"}"#).unwrap().body,
+            MessageSpec::parse_json(br#"{"bodyHex":"00ff"}"#)
+                .unwrap()
+                .body,
             [0, 255]
         );
     }

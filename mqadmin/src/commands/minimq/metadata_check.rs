@@ -1,5 +1,6 @@
-//! Checks a file of `importMetadata` before anything is changed. The protocol's reader is as lenient as RocketMQ's: it skips unknown fields,
-//! cuts fractions off, and takes the default for an unknown word. So what it has understood is compared with what the file says.
+//! Validates the input file of `mqadmin importMetadata` before anything is changed. The protocol's JSON parser is as
+//! lenient as RocketMQ's: it skips unknown fields, truncates fractions, and uses the default for an unknown enum value.
+//! So the parsed entries are serialized again and compared with the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use crate::queries::body_text::json_of;
 
-/// Returns warnings about what is not imported, or the first value that is wrong.
+/// Returns warnings about what is not imported, or an error for the first invalid value.
 pub(super) fn check_entries(
     text: &[u8],
     topics: &BTreeMap<String, FullTopic>,
@@ -29,15 +30,15 @@ pub(super) fn check_entries(
         if topic.order {
             warnings.insert(format!("topic {name} is ordered, but an export lacks the order configuration: set it with `mqadmin updateOrderConf`"));
         }
-        let understood = json_of(topic);
-        compare(&file["topicConfigTable"][name], &understood, &mut warnings)
+        let parsed = json_of(topic);
+        compare(&file["topicConfigTable"][name], &parsed, &mut warnings)
             .map_err(|why| format!("topic {name}: {why}"))?;
     }
     for (name, group) in groups {
-        let understood = json_of(group);
+        let parsed = json_of(group);
         compare(
             &file["subscriptionGroupTable"][name],
-            &understood,
+            &parsed,
             &mut warnings,
         )
         .map_err(|why| format!("group {name}: {why}"))?;
@@ -45,28 +46,25 @@ pub(super) fn check_entries(
     Ok(warnings.into_iter().collect())
 }
 
-fn compare(
-    given: &Value,
-    understood: &Value,
-    warnings: &mut BTreeSet<String>,
-) -> Result<(), String> {
-    let (Some(given), Some(understood)) = (given.as_object(), understood.as_object()) else {
+fn compare(given: &Value, parsed: &Value, warnings: &mut BTreeSet<String>) -> Result<(), String> {
+    let (Some(given), Some(parsed)) = (given.as_object(), parsed.as_object()) else {
         return Ok(());
     };
     let unquoted = |value: &Value| value.to_string().trim_matches('"').to_owned();
     for (field, value) in given.iter().filter(|(_, value)| !value.is_null()) {
-        match understood.get(field) {
-            Some(read) if value.is_object() => compare(value, read, warnings)?,
-            Some(read) if value.is_array() || unquoted(value) == unquoted(read) => {}
-            Some(read) => {
+        match parsed.get(field) {
+            Some(parsed_value) if value.is_object() => compare(value, parsed_value, warnings)?,
+            Some(parsed_value) if value.is_array() || unquoted(value) == unquoted(parsed_value) => {
+            }
+            Some(parsed_value) => {
                 return Err(format!(
-                    "{field} is {value}, expected a value such as {read}"
+                    "{field} is {value}, expected a value such as {parsed_value}"
                 ));
             }
             None => {
-                if let Some(meant) = most_similar(field, understood.keys().map(String::as_str)) {
+                if let Some(suggestion) = most_similar(field, parsed.keys().map(String::as_str)) {
                     return Err(format!(
-                        "there is no setting {field} (did you mean {meant}?)"
+                        "there is no setting {field} (did you mean {suggestion}?)"
                     ));
                 }
                 // Each release of RocketMQ exports more fields, and its files must remain usable.

@@ -1,4 +1,5 @@
-//! Moves a group in one queue: past the message that blocks it, or to any offset.
+//! `skipMessage` and `setQueueOffset`, which change a consumer group's offset in one queue: past the message that
+//! blocks it, or to any offset. Both take the group's current offset, and change nothing if it differs.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -77,41 +78,41 @@ impl GroupInQueue {
 
 pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
-    let step = position
+    let change = position
         .step_past(cx, args.offset, args.dead_letter)
         .await?;
-    position.take(cx, &step).await?;
-    let what = if args.dead_letter {
+    position.take(cx, &change).await?;
+    let action = if args.dead_letter {
         "Moved to the dead letters"
     } else {
         "Skipped"
     };
-    let message = named(step.skipped.as_ref(), step.from);
-    Ok(step_report(&position, &step).line(format!("{what}: {message}")))
+    let message = named(change.skipped.as_ref(), change.from);
+    Ok(offset_change_report(&position, &change).line(format!("{action}: {message}")))
 }
 
 pub(crate) async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
-    let step = position.step_to(args.from, args.to)?;
-    position.take(cx, &step).await?;
-    Ok(step_report(&position, &step))
+    let change = position.step_to(args.from, args.to)?;
+    position.take(cx, &change).await?;
+    Ok(offset_change_report(&position, &change))
 }
 
-pub(crate) fn step_report(position: &Position<'_>, step: &Step) -> Report {
-    let Step { from, to, .. } = step;
-    let id = step.skipped.as_ref().map(Delivery::id);
+pub(crate) fn offset_change_report(position: &Position<'_>, change: &Step) -> Report {
+    let Step { from, to, .. } = change;
+    let id = change.skipped.as_ref().map(Delivery::id);
     let (group, queue) = (position.group, &position.queue);
     let json = json!({
         "group": group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
         "from": from, "to": to, "online": position.is_running, "id": id,
     });
-    let when = match position.is_running {
+    let effect = match position.is_running {
         true if position.receives => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",
     };
     Report::new(json).line(format!(
-        "Group {group} continues at offset {to} in queue {} of {} at {}. {when}",
+        "Group {group} continues at offset {to} in queue {} of {} at {}. {effect}",
         queue.queue_id, queue.topic, queue.broker_name
     ))
 }

@@ -10,7 +10,7 @@ use minimq_protocol::internal::dedup::DEDUP_ID;
 use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 
-use super::message_files::{Described, Lines, read_whole};
+use super::message_files::{Lines, MessageSpec, read_whole};
 use super::send_pipeline::MessageOrigin;
 use crate::failure::Failure;
 use crate::operations::sending::labelled;
@@ -185,10 +185,10 @@ impl Input {
                 framing: Some(Framing::Json),
             } => Box::new(lines_of(path)?.map(move |line| -> Read {
                 let (number, line) = line?;
-                let described = Described::read(&line)
+                let described = MessageSpec::parse_json(&line)
                     .map_err(|why| Failure::Usage(format!("line {number}: {why}")))?;
-                let original = described.original.clone();
-                Ok((described.message(topic), original))
+                let original = described.origin.clone();
+                Ok((described.into_message(topic), original))
             })),
             Source::File {
                 path,

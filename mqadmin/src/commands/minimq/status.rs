@@ -1,4 +1,5 @@
-//! The cluster on one screen: `status`, and `top`, which repeats it.
+//! One-screen overviews of a cluster: `mqadmin status` shows its servers and the groups that lag most, and `top` keeps
+//! refreshing the brokers and groups.
 
 use std::time::Duration;
 
@@ -66,36 +67,36 @@ struct TopArgs {
 }
 
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
-    ("#Cluster", "cluster", |one| same(&*one.place.cluster)),
-    ("#Broker", "broker", |one| same(&*one.place.broker)),
-    ("", "id", |one| same(one.place.id)),
-    ("#Role", "role", |one| same(one.role())),
-    ("#Addr", "addr", |one| same(&*one.place.addr)),
-    ("#Health", "health", |one| {
-        same(one.health()).colour_row(one.colour())
+    ("#Cluster", "cluster", |row| same(&*row.place.cluster)),
+    ("#Broker", "broker", |row| same(&*row.place.broker)),
+    ("", "id", |row| same(row.place.id)),
+    ("#Role", "role", |row| same(row.role())),
+    ("#Addr", "addr", |row| same(&*row.place.addr)),
+    ("#Health", "health", |row| {
+        same(row.health()).colour_row(row.colour())
     }),
-    ("", "error", |one| same(one.state.reason())),
-    ("#Version", "version", |one| {
-        let both = one.figures.as_ref().map(version).unwrap_or_default();
-        shown(one.figure("brokerVersionDesc"), both)
+    ("", "error", |row| same(row.state.reason())),
+    ("#Version", "version", |row| {
+        let full_version = row.figures.as_ref().map(version).unwrap_or_default();
+        shown(row.figure("brokerVersionDesc"), full_version)
     }),
-    ("", "minimqVersion", |one| same(one.figure(MINIMQ_VERSION))),
-    ("", "uptime", |one| same(one.figure("runtime"))),
-    ("#In/s", "inTps", |one| one.rate("putTps")),
-    ("#Out/s", "outTps", |one| one.rate("getTransferedTps")),
-    ("#Disk", "diskRatio", |one| {
-        one.measured(one.disk(), format!("{:.0}%", one.disk() * 100.0))
+    ("", "minimqVersion", |row| same(row.figure(MINIMQ_VERSION))),
+    ("", "uptime", |row| same(row.figure("runtime"))),
+    ("#In/s", "inTps", |row| row.rate("putTps")),
+    ("#Out/s", "outTps", |row| row.rate("getTransferedTps")),
+    ("#Disk", "diskRatio", |row| {
+        row.measured(row.disk(), format!("{:.0}%", row.disk() * 100.0))
     }),
-    ("#Behind", "dispatchBehindBytes", |one| {
-        let bytes = one.number("dispatchBehindBytes");
-        one.measured(bytes, size(bytes))
+    ("#Behind", "dispatchBehindBytes", |row| {
+        let bytes = row.number("dispatchBehindBytes");
+        row.measured(bytes, size(bytes))
     }),
-    ("#Not Copied", "copyMissingBytes", |one| {
-        shown(one.missing, one.missing.map(size).unwrap_or_default())
+    ("#Not Copied", "copyMissingBytes", |row| {
+        shown(row.missing, row.missing.map(size).unwrap_or_default())
     }),
 ];
 
-/// The columns of the text. The last one is only of interest where there are slaves.
+/// The columns for text output. The last one, the replication lag, is omitted if there are no slaves.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.place.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -104,10 +105,13 @@ fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
 }
 
 /// Columns that are left out on a narrow screen.
-pub(crate) const BROKER_SPARE: &[&str] = &["#Cluster", "#Behind", "#Version"];
+pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
-/// The groups that lag most.
-async fn busiest(cx: &Context, count: usize) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
+/// The `count` groups that lag most, and error lines for what could not be read.
+async fn most_lagging_groups(
+    cx: &Context,
+    count: usize,
+) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = match all_groups(cx).await {
         Ok(found) => found,
@@ -121,23 +125,23 @@ async fn busiest(cx: &Context, count: usize) -> Result<(Vec<GroupProgress>, Vec<
 }
 
 const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
-    ("#Group", "group", |one| same(&*one.group)),
-    ("#Members", "members", |one| same(one.clients.len())),
-    ("#Version", "", |one| match &one.newest {
+    ("#Group", "group", |row| same(&*row.group)),
+    ("#Members", "members", |row| same(row.clients.len())),
+    ("#Version", "", |row| match &row.newest {
         Some(newest) => same(format!("{} {}", newest.language, newest.version)),
         None => same("OFFLINE"),
     }),
-    ("#Out/s", "tps", |one| {
-        shown(one.tps, format!("{:.1}", one.tps))
+    ("#Out/s", "tps", |row| {
+        shown(row.tps, format!("{:.1}", row.tps))
     }),
-    ("#Behind", "diffTotal", |one| {
-        same(one.diff).colour_row_if(one.clients.is_empty() && one.diff > 0, Colour::Yellow)
+    ("#Behind", "diffTotal", |row| {
+        same(row.diff).colour_row_if(row.clients.is_empty() && row.diff > 0, Colour::Yellow)
     }),
-    ("", "topics", |one| same(json!(one.topics))),
-    ("", "queues", |one| same(json!(one.queues))),
+    ("", "topics", |row| same(json!(row.topics))),
+    ("", "queues", |row| same(json!(row.queues))),
 ];
 
-/// Scripts count on the columns that a pipe gets.
+/// Adds the lag time only on a terminal, because scripts rely on the columns of piped output.
 fn group_columns() -> Vec<Column<GroupProgress>> {
     let mut columns = GROUP_COLUMNS.to_vec();
     if dialect::is_plain() {
@@ -146,50 +150,50 @@ fn group_columns() -> Vec<Column<GroupProgress>> {
     columns
 }
 
-const GROUP_SPARE: &[&str] = &["#Version"];
+const DROPPABLE_GROUP_COLUMNS: &[&str] = &["#Version"];
 
 const NAME_SERVER_COLUMNS: &[Column<NameServer>] = &[
     ("#Name Server", "addr", |server| same(&*server.addr)),
-    ("#Health", "reached", |server| reached(&server.state)),
+    ("#Health", "reached", |server| health_cell(&server.state)),
     ("", "error", |server| same(server.state.reason())),
 ];
 
 const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
-    ("#Filter Server", "addr", |one| same(one.addr.as_str())),
-    ("#Health", "reached", |one| reached(&one.state)),
-    ("", "error", |one| same(one.state.reason())),
-    ("#Broker", "", |one| {
+    ("#Filter Server", "addr", |row| same(row.addr.as_str())),
+    ("#Health", "reached", |row| health_cell(&row.state)),
+    ("", "error", |row| same(row.state.reason())),
+    ("#Broker", "", |row| {
         same(
-            one.stats
+            row.stats
                 .as_ref()
                 .and_then(|stats| stats.broker_name.as_deref()),
         )
     }),
-    ("#Filters", "filters", |one| {
-        same(one.stats.as_ref().map(|stats| stats.filters.len()))
+    ("#Filters", "filters", |row| {
+        same(row.stats.as_ref().map(|stats| stats.filters.len()))
     }),
-    ("#Instances", "", |one| {
-        same(one.stats.as_ref().map(|stats| stats.instances))
+    ("#Instances", "", |row| {
+        same(row.stats.as_ref().map(|stats| stats.instances))
     }),
-    ("#Memory", "", |one| {
-        same(one.stats.as_ref().map(|stats| size(stats.instance_memory)))
+    ("#Memory", "", |row| {
+        same(row.stats.as_ref().map(|stats| size(stats.instance_memory)))
     }),
 ];
 
 const PROXY_COLUMNS: &[Column<ProxyState>] = &[
-    ("#Proxy", "addr", |one| same(&*one.report.addr)),
-    ("#Health", "health", |one| {
-        same(one.health()).colour_row(one.state.colour())
+    ("#Proxy", "addr", |row| same(&*row.report.addr)),
+    ("#Health", "health", |row| {
+        same(row.health()).colour_row(row.state.colour())
     }),
-    ("", "error", |one| same(one.state.reason())),
-    ("#Version", "version", |one| same(&*one.report.version)),
-    ("#Connections", "connections", |one| {
-        same(one.report.connections)
+    ("", "error", |row| same(row.state.reason())),
+    ("#Version", "version", |row| same(&*row.report.version)),
+    ("#Connections", "connections", |row| {
+        same(row.report.connections)
     }),
-    ("#Clients", "clients", |one| same(one.report.clients)),
+    ("#Clients", "clients", |row| same(row.report.clients)),
 ];
 
-fn reached(state: &Health) -> Cell {
+fn health_cell(state: &Health) -> Cell {
     shown(!state.is_away(), state.word()).colour_row(state.colour())
 }
 
@@ -205,26 +209,30 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     let others = name_servers
         .iter()
         .map(|server| (&server.addr, &server.state))
-        .chain(filter_servers.iter().map(|one| (&one.addr, &one.state)));
+        .chain(
+            filter_servers
+                .iter()
+                .map(|server| (&server.addr, &server.state)),
+        );
     let notices =
         others.filter_map(|(addr, state)| Some((state, format!("{addr}: {}", state.reason()?))));
     let notices = notices.chain(
         brokers
             .iter()
-            .filter_map(|one| Some((&one.state, one.notice()?))),
+            .filter_map(|broker| Some((&broker.state, broker.notice()?))),
     );
-    // A server that reports trouble has answered, so the report is complete.
-    let (mut troubles, missing): (Vec<_>, Vec<_>) =
+    // A server that reports a problem has answered, so it does not make the report incomplete.
+    let (mut problems, missing): (Vec<_>, Vec<_>) =
         notices.partition(|(state, _)| matches!(state, Health::Reported(_)));
-    // So is it with a proxy that is away, for which the name servers have answered.
-    troubles.extend(proxies.iter().filter_map(|one| {
+    // Nor does a proxy that is down, since its state comes from the name servers.
+    problems.extend(proxies.iter().filter_map(|proxy| {
         Some((
-            &one.state,
-            format!("proxy {}: {}", one.report.addr, one.state.reason()?),
+            &proxy.state,
+            format!("proxy {}: {}", proxy.report.addr, proxy.state.reason()?),
         ))
     }));
     let mut missing: Vec<String> = missing.into_iter().map(|(_, text)| text).collect();
-    let (groups, unanswered) = busiest(cx, args.count).await?;
+    let (groups, unanswered) = most_lagging_groups(cx, args.count).await?;
     missing.extend(unanswered);
     let json = json!({
         "nameServers": json_rows(name_servers, NAME_SERVER_COLUMNS),
@@ -237,19 +245,19 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     if !groups.is_empty() {
         report = report
             .line("")
-            .screen_columns(&groups, &group_columns(), GROUP_SPARE);
+            .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS);
     }
-    let notes = if dialect::is_plain() {
+    let problem_lines = if dialect::is_plain() {
         Vec::from_iter(
             of_servers(&state)
                 .iter()
                 .map(|found| format!("{}: {}", found.what, found.reason)),
         )
     } else {
-        Vec::from_iter(troubles.into_iter().map(|(_, text)| text))
+        Vec::from_iter(problems.into_iter().map(|(_, text)| text))
     };
-    if !notes.is_empty() {
-        report = report.line("").lines(notes);
+    if !problem_lines.is_empty() {
+        report = report.line("").lines(problem_lines);
     }
     Ok(node_table::with_fields(report.with_json(json), &state).missing(missing))
 }
@@ -264,7 +272,7 @@ fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
         false => Report::default()
             .columns(&state.name_servers, NAME_SERVER_COLUMNS)
             .line("")
-            .screen_columns(brokers, &broker_columns(brokers), BROKER_SPARE),
+            .screen_columns(brokers, &broker_columns(brokers), DROPPABLE_BROKER_COLUMNS),
     };
     if has_roles && !state.filter_servers.is_empty() {
         report = report.line("").screen_columns(
@@ -283,11 +291,11 @@ fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
 
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     if args.once {
-        return round(cx, args).await;
+        return top_screen(cx, args).await;
     }
     let live = cx.form == Form::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
     let rounds = repeat(cx, Some(args.interval), args.times, || async move {
-        let report = round(cx, args).await?;
+        let report = top_screen(cx, args).await?;
         if live {
             // Clear the screen only when the new content is ready, to avoid flickering.
             crate::output::report::print("\x1b[H\x1b[2J")?;
@@ -304,9 +312,9 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     }
 }
 
-async fn round(cx: &Context, args: &TopArgs) -> Outcome {
+async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let brokers = broker_states(cx).await?;
-    let (groups, missing) = busiest(cx, args.count).await?;
+    let (groups, missing) = most_lagging_groups(cx, args.count).await?;
     let sum = |key: &str| -> f64 {
         let tables = brokers
             .iter()
@@ -322,7 +330,7 @@ async fn round(cx: &Context, args: &TopArgs) -> Outcome {
         "brokers": json_rows(&brokers, BROKER_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
-    let away = brokers
+    let unreachable = brokers
         .iter()
         .filter(|broker| broker.figures.is_err())
         .filter_map(BrokerState::notice);
@@ -334,9 +342,13 @@ async fn round(cx: &Context, args: &TopArgs) -> Outcome {
                 text::time_or_na(now)
             ),
         )
-        .screen_columns(&brokers, &broker_columns(&brokers), BROKER_SPARE)
+        .screen_columns(
+            &brokers,
+            &broker_columns(&brokers),
+            DROPPABLE_BROKER_COLUMNS,
+        )
         .line("")
-        .screen_columns(&groups, &group_columns(), GROUP_SPARE)
-        .missing(away.collect::<Vec<_>>())
+        .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS)
+        .missing(unreachable.collect::<Vec<_>>())
         .missing(missing))
 }

@@ -1,4 +1,5 @@
-//! Reads stores on disk without a broker: checks all records, or shows them.
+//! `storeVerify` and `storeDump`, which read a broker's store directly from disk. The first checks the commit log, the
+//! journal of metadata, the consume queues and the index; the second prints the records.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -20,8 +21,7 @@ use crate::output::report::{Colour, Form, Report, print_line};
 use crate::output::text;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// How many findings are listed.
-const TOLD: usize = 1000;
+const MAX_LISTED_FINDINGS: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -71,7 +71,7 @@ struct StoreDumpArgs {
     store: Store,
 }
 
-fn failed(error: StoreError) -> Failure {
+fn store_failure(error: StoreError) -> Failure {
     match error {
         StoreError::Locked { .. } => {
             Failure::Refused(format!("{error}; stop it, or give --while-running"))
@@ -106,10 +106,10 @@ fn open(store: &Store) -> Result<StoreReader, Failure> {
     let options = ReaderOptions {
         while_running: store.while_running,
         commit_log_folders,
-        most_findings: TOLD,
+        most_findings: MAX_LISTED_FINDINGS,
         ..ReaderOptions::default()
     };
-    let reader = StoreReader::open(path, &options).map_err(failed)?;
+    let reader = StoreReader::open(path, &options).map_err(store_failure)?;
     match given {
         Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
             "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
@@ -118,7 +118,7 @@ fn open(store: &Store) -> Result<StoreReader, Failure> {
     }
 }
 
-pub(super) fn bar() -> ProgressBar {
+pub(super) fn byte_progress_bar() -> ProgressBar {
     crate::output::terminal::bar(
         "{bar:40} {percent}% {bytes} of {total_bytes}, {binary_bytes_per_sec}, {eta} left",
     )
@@ -131,36 +131,36 @@ fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
 
 fn verify(store: &Store) -> Outcome {
     let reader = open(store)?;
-    let bar = bar();
-    let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(failed)?;
+    let bar = byte_progress_bar();
+    let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_and_show(
         &reader,
         &mut |progress| advance(&bar, progress),
         &mut |record| journal.see(record),
     )
-    .map_err(failed)?;
+    .map_err(store_failure)?;
     bar.finish_and_clear();
     let end = report.log.end.get();
-    let of_journal = journal.findings(report.log_min.get());
-    let told_of_journal = || of_journal.iter().take(TOLD).cloned();
+    let journal_findings = journal.findings(report.log_min.get());
+    let listed_journal_findings = || journal_findings.iter().take(MAX_LISTED_FINDINGS).cloned();
     let findings: Vec<String> = report
         .findings
         .list
         .iter()
         .map(ToString::to_string)
-        .chain(told_of_journal())
+        .chain(listed_journal_findings())
         .collect();
-    let (damage, damage_total) = report.findings.damage();
-    let damage: Vec<String> = damage
+    let (corruption, corruption_total) = report.findings.damage();
+    let corruption: Vec<String> = corruption
         .iter()
         .map(ToString::to_string)
-        .chain(told_of_journal())
+        .chain(listed_journal_findings())
         .collect();
-    let damage_total = damage_total + of_journal.len() as u64;
-    let is_sound = report.is_sound() && of_journal.is_empty();
-    let needs_recovery = !is_sound && damage_total == 0;
+    let corruption_total = corruption_total + journal_findings.len() as u64;
+    let is_intact = report.is_sound() && journal_findings.is_empty();
+    let needs_recovery = !is_intact && corruption_total == 0;
     let json = json!({
-        "sound": is_sound, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
+        "sound": is_intact, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
         "records": report.log.records, "damaged": report.log.damaged.len(),
         "cutAt": report.log.cut.as_ref().map(|cut| cut.at.get()),
         "queues": {
@@ -168,8 +168,8 @@ fn verify(store: &Store) -> Outcome {
             "behind": report.queues.behind, "superseded": report.queues.superseded,
         },
         "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
-        "journal": { "records": journal.records(), "gaps": of_journal.len() },
-        "findings": findings, "findingsTotal": report.findings.total + of_journal.len() as u64,
+        "journal": { "records": journal.records(), "gaps": journal_findings.len() },
+        "findings": findings, "findingsTotal": report.findings.total + journal_findings.len() as u64,
     });
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
     let matching = |count| text::count_as(count, "entry that matches", "entries that match");
@@ -194,7 +194,7 @@ fn verify(store: &Store) -> Outcome {
             matching(report.index.matched),
             report.index.behind
         ));
-    if is_sound {
+    if is_intact {
         return Ok(out.painted(Colour::Green, "the store is sound"));
     }
     if let Some(flushed) = report
@@ -210,24 +210,24 @@ fn verify(store: &Store) -> Outcome {
         let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
         return Ok(out.painted(Colour::Green, line));
     }
-    for finding in &damage {
+    for finding in &corruption {
         out = out.painted(Colour::Red, finding.clone());
     }
-    let more = damage_total.saturating_sub(damage.len() as u64);
+    let more = corruption_total.saturating_sub(corruption.len() as u64);
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // A part without a readable head may have been of the journal too.
-    let may_be_of_journal = report.log.damaged.iter().any(|range| {
+    // A corrupt range without a readable record header may have been a journal record too.
+    let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
     });
-    if of_journal.is_empty() && may_be_of_journal {
+    if journal_findings.is_empty() && may_affect_journal {
         out = out.line(
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
     }
-    Ok(out.partly(text::count(damage_total, "finding")))
+    Ok(out.partly(text::count(corruption_total, "finding")))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {
@@ -265,23 +265,23 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
     let topic = args.topic.as_deref();
     let queue_id = args.queue_id;
     let from = args.from.unwrap_or(i64::MIN);
-    let most = args.max.unwrap_or(u64::MAX);
+    let max_records = args.max.unwrap_or(u64::MAX);
     let reader = open(&args.store)?;
-    let bar = bar();
-    let (mut shown, mut stopped) = (0, None);
+    let bar = byte_progress_bar();
+    let (mut printed, mut print_failure) = (0, None);
     let report = reader
         .for_each_record(
             |record| {
-                if shown >= most {
+                if printed >= max_records {
                     return ControlFlow::Break(());
                 }
-                let wanted = record.physical_offset() >= from
+                let is_selected = record.physical_offset() >= from
                     && topic.is_none_or(|topic| record.topic() == topic)
                     && queue_id.is_none_or(|id| record.queue_id() == id);
-                if !wanted {
+                if !is_selected {
                     return ControlFlow::Continue(());
                 }
-                shown += 1;
+                printed += 1;
                 let line = match cx.form {
                     Form::Json => record_json(record).to_string(),
                     Form::Text => record_line(record),
@@ -289,16 +289,16 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
                 match print_line(&line) {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(failure) => {
-                        stopped = Some(failure);
+                        print_failure = Some(failure);
                         ControlFlow::Break(())
                     }
                 }
             },
             &mut |progress| advance(&bar, progress),
         )
-        .map_err(failed)?;
+        .map_err(store_failure)?;
     bar.finish_and_clear();
-    if let Some(failure) = stopped {
+    if let Some(failure) = print_failure {
         return Err(failure);
     }
     let mut out = Report::shown();

@@ -9,7 +9,7 @@ use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
-use crate::commands::minimq::status::{BROKER_COLUMNS, BROKER_SPARE};
+use crate::commands::minimq::status::{BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS};
 use crate::commands::shared::formats::key_lines;
 use crate::commands::shared::node_table;
 use crate::commands::shared::repeat::repeat;
@@ -153,7 +153,7 @@ pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     }
     let mut columns = BROKER_COLUMNS.to_vec();
     columns.retain(|(_, name, _)| *name != "dispatchBehindBytes");
-    Report::default().screen_columns(members, &columns, BROKER_SPARE)
+    Report::default().screen_columns(members, &columns, DROPPABLE_BROKER_COLUMNS)
 }
 
 /// The line that confirms a change of a broker's settings.

@@ -1,4 +1,5 @@
-//! Members of groups: their connections, and what consumers report about themselves.
+//! The commands that inspect the connected clients (members) of consumer and producer groups: their connections, and
+//! the running info that consumers report about themselves.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +112,7 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
     let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
     let members: Vec<_> = members.map(|c| (c, found.extras.of(c))).collect();
-    let shown = |value: Option<String>| value.unwrap_or_default();
+    let or_empty = |value: Option<String>| value.unwrap_or_default();
     Ok(Report::new(json_of(&found))
         .text_columns(
             &members,
@@ -134,25 +135,25 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
         .line("")
         .line(format!(
             "ConsumeType: {}",
-            shown(found.consume_type.map(|t| t.to_string()))
+            or_empty(found.consume_type.map(|t| t.to_string()))
         ))
         .line(format!(
             "MessageModel: {}",
-            shown(found.message_model.map(|m| m.to_string()))
+            or_empty(found.message_model.map(|m| m.to_string()))
         ))
         .line(format!(
             "ConsumeFromWhere: {}",
-            shown(found.consume_from_where.map(|w| w.to_string()))
+            or_empty(found.consume_from_where.map(|w| w.to_string()))
         )))
 }
 
 async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
     let found = cx.admin.full_producer_connections(group, topic).await?;
-    let lines = found.connection_set.iter().enumerate().map(|(at, c)| {
+    let lines = found.connection_set.iter().enumerate().map(|(index, c)| {
         format!(
             "{:04}  {:<32}  {:<22}  {:<8}  {}",
-            at + 1,
+            index + 1,
             c.client_id,
             c.client_addr,
             language(c),
@@ -187,7 +188,7 @@ async fn producers(cx: &Context, args: &ProducerArgs) -> Outcome {
     Ok(Report::new(json_of(&found)).lines(lines))
 }
 
-/// A queue with messages counts as blocked after this time without consumption, ms.
+/// A queue counts as blocked after this time without consuming its cached messages, or without getting its lock.
 const BLOCKED_MS: i64 = 60_000;
 
 async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
@@ -204,12 +205,12 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
         .all(&ids, |id| cx.admin.running_info(group, id, args.jstack))
         .await;
     let mut report = Report::default();
-    let mut told: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();
+    let mut infos: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();
     let mut failed: Option<Error> = None;
     for (id, answer) in ids.iter().zip(answers) {
         match answer {
             Ok(info) => {
-                told.insert(id, info);
+                infos.insert(id, info);
             }
             Err(error) => {
                 report = report.partly(format!("{id}: {error}"));
@@ -217,11 +218,11 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
             }
         }
     }
-    if let (true, Some(error)) = (told.is_empty(), failed) {
+    if let (true, Some(error)) = (infos.is_empty(), failed) {
         return Err(error.into());
     }
-    let problems = problems(&told);
-    let clients: Vec<_> = told
+    let problems = problems(&infos);
+    let clients: Vec<_> = infos
         .iter()
         .map(|(id, info)| json!({ "clientId": id, "info": json_of(info) }))
         .collect();
@@ -229,9 +230,9 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
     if args.client_id.is_none() {
         report = report
             .text_columns(
-                told.iter().enumerate(),
+                infos.iter().enumerate(),
                 &[
-                    ("#Index", |(at, _)| same(at + 1)),
+                    ("#Index", |(index, _)| same(index + 1)),
                     ("#ClientId", |(_, (id, _))| same(**id)),
                     ("#Version", |(_, (_, info))| {
                         let version = info.properties.get(ConsumerRunningInfo::CLIENT_VERSION);
@@ -252,22 +253,22 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
     for problem in problems {
         report = report.painted(Colour::Yellow, problem);
     }
-    for (id, info) in told {
-        report = details(report.line("").line(format!("#Consumer {id}")), info);
+    for (id, info) in infos {
+        report = add_running_info(report.line("").line(format!("#Consumer {id}")), info);
     }
     Ok(report)
 }
 
 /// Finds problems among the members that answered: different subscriptions, queues with two owners, and queues
 /// without progress.
-fn problems(told: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
+fn problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
     let mut problems = Vec::new();
     let subscriptions = |info: &ConsumerRunningInfo| -> BTreeMap<String, String> {
         let all = info.subscription_set.iter();
         all.map(|s| (s.topic.clone(), s.sub_string.clone()))
             .collect()
     };
-    let mut others = told.values().map(subscriptions);
+    let mut others = infos.values().map(subscriptions);
     if let Some(first) = others.next()
         && others.any(|other| other != first)
     {
@@ -275,8 +276,8 @@ fn problems(told: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
     }
     let mut owners: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     let now = text::now_ms();
-    for (id, info) in told {
-        let shared = info
+    for (id, info) in infos {
+        let is_clustering = info
             .properties
             .get("messageModel")
             .is_none_or(|model| model != "BROADCASTING");
@@ -285,7 +286,7 @@ fn problems(told: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
             .get(ConsumerRunningInfo::CONSUME_ORDERLY)
             .is_some_and(|value| value == "true");
         for (queue, state) in &info.mq_table {
-            if shared && !state.dropped {
+            if is_clustering && !state.dropped {
                 owners.entry(queue).or_default().push(id);
             }
             let since = now - state.last_consume_timestamp;
@@ -317,12 +318,12 @@ fn problems(told: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
     problems
 }
 
-fn two_digits(figure: f64) -> Cell {
-    same(format!("{figure:.2}"))
+fn two_decimals(value: f64) -> Cell {
+    same(format!("{value:.2}"))
 }
 
 /// The running information of one member.
-fn details(report: Report, info: ConsumerRunningInfo) -> Report {
+fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
     let report = report
         .line("#Consumer Properties#")
         .lines(key_lines(&info.properties));
@@ -369,14 +370,14 @@ fn details(report: Report, info: ConsumerRunningInfo) -> Report {
             &info.status_table,
             &[
                 ("#Topic", |(topic, _)| same(&***topic)),
-                ("#Pull RT", |(_, speed)| two_digits(speed.pull_rt)),
-                ("#Pull TPS", |(_, speed)| two_digits(speed.pull_tps)),
-                ("#Consume RT", |(_, speed)| two_digits(speed.consume_rt)),
+                ("#Pull RT", |(_, speed)| two_decimals(speed.pull_rt)),
+                ("#Pull TPS", |(_, speed)| two_decimals(speed.pull_tps)),
+                ("#Consume RT", |(_, speed)| two_decimals(speed.consume_rt)),
                 ("#ConsumeOK TPS", |(_, speed)| {
-                    two_digits(speed.consume_ok_tps)
+                    two_decimals(speed.consume_ok_tps)
                 }),
                 ("#ConsumeFailed TPS", |(_, speed)| {
-                    two_digits(speed.consume_failed_tps)
+                    two_decimals(speed.consume_failed_tps)
                 }),
                 ("#ConsumeFailedMsgsInHour", |(_, speed)| {
                     same(speed.consume_failed_msgs)

@@ -1,4 +1,6 @@
-//! Single messages: finds them by id, key or offset, and shows who has consumed them.
+//! The `queryMsgBy…` commands: find messages by id, key or offset, and show which groups have consumed them (their
+//! "tracks"). A message has two ids: the broker's (offset id), which encodes a broker address and a commit log offset,
+//! and the producer's (unique key), which is looked up in a topic's index.
 
 use std::fmt;
 use std::str::FromStr;
@@ -36,8 +38,8 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 use crate::output::report::{Report, warn};
 use crate::output::text;
 
-/// Most topics in which a producer's id is looked for.
-const MOST_SEARCHED: usize = 1000;
+/// Maximum number of topics that are searched for a producer's id.
+const MAX_SEARCHED_TOPICS: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -217,7 +219,7 @@ fn state_name(state: TrackState, failed: Option<Failed>) -> &'static str {
 }
 
 /// Refuses the options that show a body, for a command that passes the message on instead.
-fn shows_no_body(display: &BodyDisplay) -> Result<(), Failure> {
+fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
         return Err(Failure::Usage(
             "--pretty, --bodyFormat and --bodyFile are for reading a message: leave them out to pass it on"
@@ -227,23 +229,23 @@ fn shows_no_body(display: &BodyDisplay) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Describes a message with its body as the options want it shown. Writes the file of `--bodyFile`.
+/// Describes a message, with its body formatted as `display` requests. Writes the file of `--bodyFile`.
 fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery) -> Outcome {
     let body = message.body();
-    let mut shown = String::new();
+    let mut body_text = String::new();
     if let Some(path) = &display.body_file {
         std::fs::write(path, body)
             .map_err(|error| Failure::io(format!("cannot write {path}"), error))?;
-        shown = format!("{} written to {path}", text::count(body.len(), "byte"));
+        body_text = format!("{} written to {path}", text::count(body.len(), "byte"));
     }
     if display.pretty {
         let pretty = View::all_for(body)[0].show(body);
-        return Ok(describe(report, message, shown).paragraph(&pretty));
+        return Ok(describe(report, message, body_text).paragraph(&pretty));
     }
-    if shown.is_empty() {
-        shown = display.body_format.unwrap_or(Charset::Utf8).decode(body);
+    if body_text.is_empty() {
+        body_text = display.body_format.unwrap_or(Charset::Utf8).decode(body);
     }
-    Ok(describe(report, message, shown))
+    Ok(describe(report, message, body_text))
 }
 
 /// Whether a group has consumed a message.
@@ -333,7 +335,12 @@ fn member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
     }
 }
 
-async fn push_to(cx: &Context, (group, client): (&str, &str), topic: &str, id: &str) -> Outcome {
+async fn consume_directly(
+    cx: &Context,
+    (group, client): (&str, &str),
+    topic: &str,
+    id: &str,
+) -> Outcome {
     if cx.dry_run {
         return Ok(Report::done(format!(
             "would have member {client} of group {group} consume {id}"
@@ -357,7 +364,7 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     let id = message.id();
     let topic = message.record().topic();
     if let Some(group) = name::group_of_dlq_topic(topic) {
-        // A message that is sent to the dead-letter topic would not be delivered to the group, so it takes another way.
+        // A copy sent to the dead-letter topic would not reach the group, so replay the dead letter instead.
         dead_letters::send_again(cx, group, message).await?;
         let line = format!("group {group} gets {id} once more");
         return Ok(Report::new(json!({ "original": id, "group": group })).line(line));
@@ -373,7 +380,7 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
         copy = copy.tag(tag);
     }
     for (name, value) in message.properties().iter() {
-        // With its DEDUP_ID, the copy would be taken for a repeat.
+        // With its DEDUP_ID, the copy would be dropped as a duplicate.
         if !is_reserved(name) && !is_timer_property(name) && name != DEDUP_ID {
             copy = copy.property(name, value);
         }
@@ -392,36 +399,41 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     Ok(Report::new(json!({ "original": id, "sent": receipt_json(&receipt) })).line(line))
 }
 
-/// The message with a broker's id, or else the first one with a producer's.
-async fn with_any_id(cx: &Context, args: &QueryMsgByIdArgs, id: &str) -> Result<Delivery, Failure> {
+/// Looks `id` up as a broker's id, and then as a producer's id, for which it returns the earliest match.
+async fn find_by_any_id(
+    cx: &Context,
+    args: &QueryMsgByIdArgs,
+    id: &str,
+) -> Result<Delivery, Failure> {
     let error = match cx.admin.message_by_offset_id(id).await {
         Ok(message) => return Ok(message),
         Err(error) => error,
     };
-    let is_producers = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
         // A broker has answered, so the id was a broker's.
-        None if !is_producers || error.code().is_some() => return Err(error.into()),
+        None if !may_be_producer_id || error.code().is_some() => return Err(error.into()),
         None => cx.admin.topics().await?,
     };
-    if topics.len() > MOST_SEARCHED {
+    if topics.len() > MAX_SEARCHED_TOPICS {
         return Err(Failure::Usage(format!(
-            "{id} is not found as a broker's id, and there are more than {MOST_SEARCHED} topics to search for a producer's: give the topic with -t"
+            "{id} is not found as a broker's id, and there are more than {MAX_SEARCHED_TOPICS} topics to search for a producer's: give the topic with -t"
         )));
     }
     let found = cx
         .all(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
         .await;
     let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
-    // Messages wait in the system's topics before they reach their own.
+    // Prefer the copy in the real topic: a message may first wait in a system topic.
     let first = found.into_iter().flatten().flatten().min_by_key(|message| {
         (
             name::is_system_topic(message.record().topic()),
             message.stored_ms(),
         )
     });
-    // Other failures are usual here, such as a topic that the account may not read.
+    // Report only an unreadable archive. Other failures are expected here, such as a topic that the account may not
+    // read.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -448,10 +460,10 @@ async fn check_cluster(
     let id = message.record().message_id();
     let registered = registered_broker_of(&cx.admin, id).await;
     let host = registered.unwrap_or_else(|| id.host.to_string());
-    let places = cx.places(Some(cluster)).await?;
-    if places
+    let brokers = cx.places(Some(cluster)).await?;
+    if brokers
         .iter()
-        .any(|place| place.addr == host || place.broker == message.queue().broker_name)
+        .any(|broker| broker.addr == host || broker.broker == message.queue().broker_name)
     {
         return Ok(());
     }
@@ -479,19 +491,19 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
     }
     let mut found = Vec::new();
     for id in &ids {
-        let message = with_any_id(cx, args, id).await?;
+        let message = find_by_any_id(cx, args, id).await?;
         check_cluster(cx, args, &message).await?;
         found.push(message);
     }
     if !args.send_message && member.is_none() {
         return with_tracks(cx, &args.display, &found).await;
     }
-    shows_no_body(&args.display)?;
+    refuse_display_options(&args.display)?;
     let mut last = Report::default();
     for message in &found {
         let report = match member {
             Some(member) => {
-                push_to(cx, member, message.record().topic(), &message.offset_id()).await?
+                consume_directly(cx, member, message.record().topic(), &message.offset_id()).await?
             }
             None => send_again(cx, message).await?,
         };
@@ -505,7 +517,8 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
     Ok(last)
 }
 
-/// The messages with a key, or with `unique` a producer's id, the oldest first. Also a line for each broker that did not tell.
+/// Finds the messages with a key (a producer's id if `unique`), oldest first. Also returns an error line for each
+/// broker that failed.
 async fn look_up(
     cx: &Context,
     cluster: Option<&str>,
@@ -571,12 +584,12 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     let is_narrowed = args.cluster.is_some() || range != TimeRange::default();
     let member = member(&args.recipient)?;
     if member.is_some() {
-        shows_no_body(&args.display)?;
+        refuse_display_options(&args.display)?;
     }
     if let Some(member) = member
         && !is_narrowed
     {
-        return push_to(cx, member, topic, id).await;
+        return consume_directly(cx, member, topic, id).await;
     }
     let (mut found, missing) = if args.show_all || is_narrowed {
         let lookup = MessageLookup {
@@ -597,7 +610,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
         )));
     }
     if let (Some(member), Some(first)) = (member, found.first()) {
-        return push_to(cx, member, topic, &first.offset_id()).await;
+        return consume_directly(cx, member, topic, &first.offset_id()).await;
     }
     if !args.show_all {
         found.truncate(1);

@@ -1,5 +1,5 @@
-//! Watches all consumer groups, and reports groups that lag, make no progress, or whose members have different
-//! subscriptions.
+//! `mqadmin startMonitoring`: checks all consumer groups at an interval, and reports those that lag, make no progress,
+//! or whose members have different subscriptions.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::output::text;
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
-/// Longest pause between two rounds, s.
+/// Maximum interval between two rounds, in seconds.
 const MAX_INTERVAL_S: u64 = 86_400;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -40,11 +40,11 @@ struct StartMonitoringArgs {
     behind: i64,
 }
 
-/// The problems of a group, each with its text.
-fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)> {
+/// The problems of a group, each as its kind and a description.
+fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     let waiting = text::count_as(group.diff, "message waits", "messages wait");
-    if group.diff >= behind {
+    if group.diff >= lag_threshold {
         found.push((
             "behind",
             format!(
@@ -76,15 +76,16 @@ fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)>
     found
 }
 
-/// Returns whether all brokers have answered.
-async fn round(cx: &Context, behind: i64) -> Result<bool, Failure> {
+/// Checks all groups once and prints their problems. Returns whether all brokers have answered.
+async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     let masters = cx.masters(None).await?;
     let (groups, mut missing) = all_groups(cx).await?;
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
-        let own = complaints(group, behind);
+        let problems = problems_of(group, lag_threshold);
         found.extend(
-            own.into_iter()
+            problems
+                .into_iter()
                 .map(|(kind, text)| (group.group.clone(), kind, text)),
         );
     }
@@ -128,15 +129,15 @@ async fn round(cx: &Context, behind: i64) -> Result<bool, Failure> {
 }
 
 async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
-    let behind = args.behind;
+    let lag_threshold = args.behind;
     let interval = Duration::from_secs(args.interval);
     let times = args.times;
     // The first round must succeed. Later ones may fail while servers cannot be reached.
-    let mut incomplete = u64::from(!round(cx, behind).await?);
-    let mut done = 1;
-    while times.is_none_or(|times| done < times) {
+    let mut incomplete = u64::from(!run_round(cx, lag_threshold).await?);
+    let mut rounds_done = 1;
+    while times.is_none_or(|times| rounds_done < times) {
         tokio::time::sleep(interval).await;
-        match round(cx, behind).await {
+        match run_round(cx, lag_threshold).await {
             Err(gone @ Failure::ReaderGone) => return Err(gone),
             Err(failure) => {
                 warn(&format!("mqadmin startMonitoring: {}", failure.describe()));
@@ -144,7 +145,7 @@ async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
             }
             Ok(is_complete) => incomplete += u64::from(!is_complete),
         }
-        done += 1;
+        rounds_done += 1;
     }
     Ok(after_rounds(incomplete))
 }
@@ -156,7 +157,7 @@ mod tests {
     #[test]
     fn a_group_is_told_of_for_each_thing_that_is_wrong() {
         let kinds = |group: &GroupProgress| -> Vec<&str> {
-            complaints(group, 100)
+            problems_of(group, 100)
                 .iter()
                 .map(|(kind, _)| *kind)
                 .collect()

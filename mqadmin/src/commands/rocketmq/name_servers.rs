@@ -1,4 +1,4 @@
-//! Name servers: KV configuration and settings.
+//! The commands that change the name servers' key-value store, and read or change the name servers' own settings.
 
 use std::collections::BTreeMap;
 

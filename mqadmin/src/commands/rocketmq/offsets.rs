@@ -1,4 +1,5 @@
-//! Offsets of groups: resetting, skipping, copying.
+//! The commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or copy them
+//! from another group.
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -7,7 +8,7 @@ use minimq_client::admin::QueueReset;
 
 use serde_json::json;
 
-use crate::commands::minimq::queue_offset::step_report;
+use crate::commands::minimq::queue_offset::offset_change_report;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -39,7 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",
         danger: Some("overwrites the offsets of the other group in that topic"),
-        run: &Run::of(clone),
+        run: &Run::of(clone_offsets),
     },
 ];
 
@@ -122,7 +123,7 @@ async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
     let (when, timestamp) = (&args.timestamp.text, args.timestamp.ms);
     let force = args.force;
     let (group, topic) = (&args.group, &args.topic);
-    let first = format!(
+    let heading = format!(
         "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], timestamp(string)[{when}], timestamp(long)[{timestamp}]"
     );
     let reset = Reset {
@@ -130,7 +131,7 @@ async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
         for_cpp: args.cplus,
         ..Reset::to(timestamp, group, topic)
     };
-    Ok(report(Some(first), reset.run(cx, target).await?))
+    Ok(report(Some(heading), reset.run(cx, target).await?))
 }
 
 async fn reset_queue(
@@ -140,7 +141,7 @@ async fn reset_queue(
     queue_id: i32,
 ) -> Outcome {
     let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
-    let wanted = match (args.offset, args.timestamp.ms) {
+    let requested = match (args.offset, args.timestamp.ms) {
         (Some(offset), _) => {
             check_range(offset, &position.ends).map_err(|wrong| wrong.of("--offset"))?
         }
@@ -148,10 +149,14 @@ async fn reset_queue(
         (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,
     };
     let from = position.offset();
-    let to = if args.force { wanted } else { wanted.min(from) };
+    let to = if args.force {
+        requested
+    } else {
+        requested.min(from)
+    };
     let step = position.step_to(from, to)?;
     position.take(cx, &step).await?;
-    Ok(step_report(&position, &step))
+    Ok(offset_change_report(&position, &step))
 }
 
 async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
@@ -165,8 +170,8 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
     Ok(report(None, reset.run(cx, &target).await?))
 }
 
-pub(crate) fn report(first: Option<String>, done: ResetDone) -> Report {
-    let report = Report::default().lines(first).missing(done.missing);
+pub(crate) fn report(heading: Option<String>, done: ResetDone) -> Report {
+    let report = Report::default().lines(heading).missing(done.missing);
     match done.queues {
         Moved::Online(queues) => online_report(report, queues),
         Moved::Offline(queues) => offline_report(report, queues),
@@ -193,26 +198,28 @@ fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
     let report = report.columns(
         &resets,
         &[
-            ("#brokerName", "broker", |one| same(&*one.queue.broker_name)),
-            ("#queueId", "queueId", |one| same(one.queue.queue_id)),
-            ("#brokerOffset", "brokerOffset", |one| {
-                same(one.broker_offset)
+            ("#brokerName", "broker", |reset| {
+                same(&*reset.queue.broker_name)
             }),
-            ("#consumerOffset", "consumerOffset", |one| {
-                same(one.consumer_offset)
+            ("#queueId", "queueId", |reset| same(reset.queue.queue_id)),
+            ("#brokerOffset", "brokerOffset", |reset| {
+                same(reset.broker_offset)
             }),
-            ("#timestampOffset", "timestampOffset", |one| {
-                same(one.timestamp_offset)
+            ("#consumerOffset", "consumerOffset", |reset| {
+                same(reset.consumer_offset)
             }),
-            ("#rollbackOffset", "rollbackOffset", |one| {
-                same(one.new_offset)
+            ("#timestampOffset", "timestampOffset", |reset| {
+                same(reset.timestamp_offset)
+            }),
+            ("#rollbackOffset", "rollbackOffset", |reset| {
+                same(reset.new_offset)
             }),
         ],
     );
     report.wrap_json(|queues| json!({ "online": false, "queues": queues }))
 }
 
-async fn clone(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
+async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     let (from, to, topic) = (&args.src_group, &args.dest_group, &args.topic);
     let offline = args.offline.unwrap_or(false);
     if from == to {
@@ -236,8 +243,8 @@ async fn clone(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     Ok(Report::done(line).missing(missing))
 }
 
-/// Brokers answer with success when they have nothing to copy. A question that fails decides nothing, because an account may have the
-/// right to copy without the right to look.
+/// Fails if the source group has nothing to copy, because brokers would answer with success. Failed queries are
+/// ignored: an account may be allowed to copy offsets but not to read them.
 async fn check_source(
     cx: &Context,
     addrs: &[String],

@@ -6,25 +6,27 @@ use crate::output::columns::{Cell, Column, json_rows, same, shown};
 use crate::output::report::{Colour, Report};
 use crate::queries::cluster::{ClusterState, Layout, Node};
 
-fn measured(value: impl Into<Value>, text: Option<String>) -> Cell {
+fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     shown(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
-    let (name, set) = match state.layout {
+    let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
         Layout::Nodes => ("#Node", ""),
         Layout::OneProcess | Layout::SeparateRoles => ("#Broker", ""),
     };
     let has_clusters = state.topology.info.cluster_addr_table.len() > 1;
     vec![
-        (name, "name", |node| same(node.name())),
+        (name_heading, "name", |node| same(node.name())),
         (
             if has_clusters { "#Cluster" } else { "" },
             "cluster",
             |node| same(&*node.broker.place.cluster),
         ),
-        (set, "broker", |node| same(&*node.broker.place.broker)),
+        (set_heading, "broker", |node| {
+            same(&*node.broker.place.broker)
+        }),
         ("#Address", "addr", |node| same(node.addr())),
         ("", "running", |node| same(node.is_running())),
         ("#Role", "role", |node| {
@@ -36,13 +38,13 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
         }),
         ("", "inSync", |node| same(node.is_in_sync())),
         ("#Lag", "lagBytes", |node| {
-            measured(node.broker.missing, node.lag_text())
+            cell_or_dash(node.broker.missing, node.lag_text())
         }),
         ("#Sync Time", "syncMicros", |node| {
-            measured(node.sync_micros(), node.sync_text())
+            cell_or_dash(node.sync_micros(), node.sync_text())
         }),
         ("#Disk", "diskRatio", |node| {
-            measured(node.disk(), node.disk_text())
+            cell_or_dash(node.disk(), node.disk_text())
         }),
         ("#In/s", "", |node| node.broker.rate("putTps")),
         ("#Out/s", "", |node| node.broker.rate("getTransferedTps")),
@@ -63,7 +65,7 @@ pub(crate) fn text(state: &ClusterState) -> Report {
     )
 }
 
-/// Adds the same to a command's JSON object.
+/// Adds the summary and the nodes to a command's JSON output.
 pub(crate) fn with_fields(report: Report, state: &ClusterState) -> Report {
     let nodes = json_rows(&Vec::from_iter(state.nodes()), &columns(state));
     report

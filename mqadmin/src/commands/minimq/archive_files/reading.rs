@@ -98,7 +98,7 @@ impl<'a> Archive<'a> {
         let mut visitor = ScanVisitor {
             archive: self,
             export,
-            bar: store_files::bar(),
+            bar: store_files::byte_progress_bar(),
         };
         visitor.bar.set_length(self.bytes);
         let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;

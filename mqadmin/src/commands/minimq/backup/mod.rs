@@ -103,7 +103,7 @@ fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
 }
 
 fn progress_bar(bytes: i64) -> ProgressBar {
-    let bar = super::store_files::bar();
+    let bar = super::store_files::byte_progress_bar();
     bar.set_length(bytes as u64);
     bar
 }
