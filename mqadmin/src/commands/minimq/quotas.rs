@@ -1,4 +1,5 @@
-//! Shows all quotas, and changes those of accounts. `updateTopic` and `updateSubGroup` change the others.
+//! `quotaStatus` lists the rate limits of topics, groups and accounts with their usage, and `updateAccountQuota`
+//! changes those of an account. The quotas of topics and groups are changed with `updateTopic` and `updateSubGroup`.
 
 use clap::Args;
 use minimq_protocol::body::attribute_changes;
@@ -54,39 +55,43 @@ pub(crate) struct UpdateAccountQuotaArgs {
 }
 
 const COLUMNS: &[Column<Quota>] = &[
-    ("#Broker Name", "broker", |one| {
-        shown(&*one.broker, one.place())
+    ("#Broker Name", "broker", |quota| {
+        shown(&*quota.broker, quota.place())
     }),
-    ("", "addr", |one| same(&*one.addr)),
-    ("#Kind", "kind", |one| same(&*one.usage.kind)),
-    ("#Name", "name", |one| same(&*one.usage.name)),
-    ("#Quota", "quota", |one| same(&*one.usage.quota)),
-    ("#Limit/s", "limit", |one| same(one.usage.limit)),
-    ("#Used/s", "rate", |one| {
-        shown(one.usage.rate, format!("{:.1}", one.usage.rate))
+    ("", "addr", |quota| same(&*quota.addr)),
+    ("#Kind", "kind", |quota| same(&*quota.usage.kind)),
+    ("#Name", "name", |quota| same(&*quota.usage.name)),
+    ("#Quota", "quota", |quota| same(&*quota.usage.quota)),
+    ("#Limit/s", "limit", |quota| same(quota.usage.limit)),
+    ("#Used/s", "rate", |quota| {
+        shown(quota.usage.rate, format!("{:.1}", quota.usage.rate))
     }),
-    ("#Limiting", "limiting", |one| {
+    ("#Limiting", "limiting", |quota| {
         shown(
-            one.is_limiting(),
-            if one.is_limiting() { "yes" } else { "no" },
+            quota.is_limiting(),
+            if quota.is_limiting() { "yes" } else { "no" },
         )
     }),
-    ("#Limited", "limited", |one| same(one.usage.limited)),
-    ("#Dropped", "dropped", |one| same(one.usage.dropped)),
+    ("#Limited", "limited", |quota| same(quota.usage.limited)),
+    ("#Dropped", "dropped", |quota| same(quota.usage.dropped)),
 ];
 
 async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     let (quotas, missing) = if args.target.broker.is_some() {
-        // An address needs no name server.
-        let known = cx.places(None).await.unwrap_or_default();
-        quotas_at(cx, &args.target.members(cx).await?, &known).await?
+        // Ignore errors: a broker given by its address must work without a name server.
+        let registered = cx.places(None).await.unwrap_or_default();
+        quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {
         let cluster = args.target.cluster.as_deref();
-        // Reports the sets without a master, whose quotas are missing from the list.
+        // Called for its side effect: it reports the broker sets without a master, whose quotas are missing from the
+        // list.
         cx.masters(cluster).await?;
-        let known = cx.places(cluster).await?;
-        let addrs: Vec<String> = known.iter().map(|place| place.addr.clone()).collect();
-        quotas_at(cx, &addrs, &known).await?
+        let registered = cx.places(cluster).await?;
+        let addrs: Vec<String> = registered
+            .iter()
+            .map(|broker| broker.addr.clone())
+            .collect();
+        quotas_at(cx, &addrs, &registered).await?
     };
     Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
 }

@@ -1,4 +1,6 @@
-//! Purges topics, and shows and tends the archives of brokers.
+//! `purgeTopic`, and the commands that inspect and maintain a broker's archive: the folder or S3 bucket to which it
+//! copies messages, in segments, for long retention. An orphan is an object in the archive that the broker does not
+//! use.
 
 use clap::Args;
 use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
@@ -109,14 +111,14 @@ struct ArchiveRecoverArgs {
     #[arg(short, long)]
     topic: String,
     /// First raise reserve.time to this: 36h, 30d or 52w
-    #[arg(long, value_parser = hours)]
+    #[arg(long, value_parser = parse_hours)]
     keep: Option<i64>,
     #[command(flatten)]
     target: Target,
 }
 
 /// The brokers that the options select. With `-t`, only those that have the topic.
-async fn brokers(
+async fn selected_brokers(
     cx: &Context,
     target: &Target,
     topic: Option<&str>,
@@ -158,7 +160,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
     ));
-    let brokers = brokers(cx, &args.target, Some(topic)).await?;
+    let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
     let totals = cx.all(&brokers, |addr| Total::at(cx, addr, topic)).await;
     let newest = totals
         .iter()
@@ -197,46 +199,60 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     Ok(Report::new(json).lines(lines).lines(space).missing(missing))
 }
 
-fn time(ms: Option<i64>) -> Cell {
+fn time_cell(ms: Option<i64>) -> Cell {
     shown(ms, ms.map_or("-".to_owned(), text::time_or_na))
 }
 
 const COLUMNS: &[Column<TopicRetention>] = &[
-    ("#Topic", "topic", |one| same(one.topic.as_str())),
-    ("#Keeps", "hours", |one| {
-        shown(one.hours, text::hours(one.hours))
+    ("#Topic", "topic", |retention| {
+        same(retention.topic.as_str())
     }),
-    ("", "archived", |one| same(one.is_archived)),
-    ("#On Disk Since", "localFirst", |one| {
-        time(one.local_first_ms)
+    ("#Keeps", "hours", |retention| {
+        shown(retention.hours, text::hours(retention.hours))
     }),
-    ("#In Archive Since", "archiveFirst", |one| {
-        time(one.archive_first_ms)
+    ("", "archived", |retention| same(retention.is_archived)),
+    ("#On Disk Since", "localFirst", |retention| {
+        time_cell(retention.local_first_ms)
     }),
-    ("", "archiveLast", |one| time(one.archive_last_ms)),
-    ("#Segments", "segments", |one| same(one.segments)),
-    ("", "expiredSegments", |one| same(one.expired_segments)),
-    ("#Archived", "messages", |one| same(one.messages)),
-    ("#Size", "bytes", |one| shown(one.bytes, size(one.bytes))),
-    ("#Waiting", "waitingMessages", |one| {
-        same(one.waiting_messages)
+    ("#In Archive Since", "archiveFirst", |retention| {
+        time_cell(retention.archive_first_ms)
     }),
-    ("", "waitingSince", |one| time(one.waiting_since_ms)),
-    ("#Lost", "lostMessages", |one| {
-        same(one.lost_messages).colour_row_if(one.lost_messages > 0, Colour::Red)
+    ("", "archiveLast", |retention| {
+        time_cell(retention.archive_last_ms)
+    }),
+    ("#Segments", "segments", |retention| {
+        same(retention.segments)
+    }),
+    ("", "expiredSegments", |retention| {
+        same(retention.expired_segments)
+    }),
+    ("#Archived", "messages", |retention| {
+        same(retention.messages)
+    }),
+    ("#Size", "bytes", |retention| {
+        shown(retention.bytes, size(retention.bytes))
+    }),
+    ("#Waiting", "waitingMessages", |retention| {
+        same(retention.waiting_messages)
+    }),
+    ("", "waitingSince", |retention| {
+        time_cell(retention.waiting_since_ms)
+    }),
+    ("#Lost", "lostMessages", |retention| {
+        same(retention.lost_messages).colour_row_if(retention.lost_messages > 0, Colour::Red)
     }),
 ];
 
 pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
-    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
-    let (told, missing) = cx
+    let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
+    let (answers, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.archive_status(addr, args.topic.as_deref())
         })
         .await?;
     let mut report = Report::default();
     let mut json = Vec::new();
-    for (addr, status) in &told {
+    for (addr, status) in &answers {
         report = add_status(report, addr, status);
         json.push(json!({
             "addr": addr,
@@ -262,8 +278,8 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
         text::hours(status.local_hours)
     );
     let mut report = report.painted(Colour::Bold, heading);
-    if let Some(trouble) = &status.trouble {
-        report = report.painted(Colour::Red, format!("TROUBLE: {trouble}"));
+    if let Some(problem) = &status.trouble {
+        report = report.painted(Colour::Red, format!("TROUBLE: {problem}"));
     }
     if status.held_bytes > 0 {
         let held = format!(
@@ -291,15 +307,15 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
 }
 
 async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
-    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
-    let (told, missing) = cx
+    let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
+    let (answers, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.verify_archive(addr, args.topic.as_deref())
         })
         .await?;
     let mut report = Report::default();
     let mut json = Vec::new();
-    for (addr, check) in &told {
+    for (addr, check) in &answers {
         report = report.line(format!(
             "{addr}: checked {} with {} ({}), {}",
             text::count(check.segments, "segment"),
@@ -363,7 +379,7 @@ async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
         .with_warnings(skipped.chain(lost).chain(abandoned)))
 }
 
-fn hours(time: &str) -> Result<i64, WrongValue> {
+fn parse_hours(time: &str) -> Result<i64, WrongValue> {
     let hours = times::whole_hours(time).and_then(|hours| i64::try_from(hours).ok());
     hours.ok_or_else(|| {
         WrongValue(format!(
@@ -374,7 +390,7 @@ fn hours(time: &str) -> Result<i64, WrongValue> {
 
 async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
     let topic = &args.topic;
-    let brokers = brokers(cx, &args.target, Some(topic)).await?;
+    let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.recover_expired(addr, topic, args.keep)
@@ -421,7 +437,7 @@ async fn remove_orphans(cx: &Context, args: &MasterArgs) -> Outcome {
     ))
 }
 
-fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
+fn orphans_report(addr: &str, verb: &str, orphans: &ArchiveOrphans) -> Report {
     let objects = orphans
         .objects
         .iter()
@@ -438,7 +454,7 @@ fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
     let unlisted = orphans.count.saturating_sub(orphans.objects.len() as i64);
     Report::new(json)
         .line(format!(
-            "{addr}: {done} {} ({})",
+            "{addr}: {verb} {} ({})",
             text::count(orphans.count, "orphan"),
             size(orphans.bytes)
         ))

@@ -1,4 +1,5 @@
-//! The policies of ACL 2.0, with the commands and options of the stock tool of 5.5, and `aclCheck`.
+//! The commands for the policies of RocketMQ 5's access control (ACL 2.0), which allow or deny a user's actions on
+//! resources. Names and options match RocketMQ 5.5's mqadmin; `aclCheck` is our addition.
 
 use std::collections::BTreeSet;
 
@@ -25,14 +26,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Allow or deny actions of a user on topics, groups or the cluster",
         example: "createAcl -c DefaultCluster -s User:billing -r Topic:Orders,Group:billing -a Sub -d Allow",
         danger: None,
-        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "create acl").await),
+        run: &Run::of(async |cx, args: &EntryArgs| merge_entries(cx, args, "create acl").await),
     },
     CommandSpec {
         name: "updateAcl",
         about: "Replace a user's entries for some resources",
         example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
         danger: None,
-        run: &Run::of(async |cx, args: &EntryArgs| merge(cx, args, "update acl").await),
+        run: &Run::of(async |cx, args: &EntryArgs| merge_entries(cx, args, "update acl").await),
     },
     CommandSpec {
         name: "deleteAcl",
@@ -162,7 +163,7 @@ struct AclCheckArgs {
     source_ip: Option<String>,
 }
 
-async fn merge(cx: &Context, args: &EntryArgs, what: &str) -> Outcome {
+async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outcome {
     let mut entry = PolicyEntryInfo::default();
     entry.actions = args.actions.0.clone();
     entry.source_ips = args.source_ip.clone().unwrap_or_default().0;
@@ -185,7 +186,7 @@ async fn merge(cx: &Context, args: &EntryArgs, what: &str) -> Outcome {
         let before = before.map(Vec::from_iter);
         warnings.extend(replaced_entries(before, std::slice::from_ref(&acl)));
     }
-    let report = change_everywhere(cx, &args.target, what, async |addr| {
+    let report = change_everywhere(cx, &args.target, operation, async |addr| {
         cx.admin.update_acl(addr, &acl).await
     })
     .await?;

@@ -1,4 +1,6 @@
-//! Groups that receive single messages: the mode of stock consumers, and what waits and is in flight.
+//! Support for groups that receive and acknowledge single messages (RocketMQ's POP mode) instead of pulling.
+//! `setConsumeMode` switches RocketMQ's Java consumers between the two modes, and `COLUMNS` shows a queue's waiting and
+//! in-flight messages.
 
 use std::str::FromStr;
 
@@ -91,17 +93,22 @@ pub(crate) async fn set_mode_at(
 }
 
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
-    ("#Topic", "topic", |one| same(&*one.queue.topic)),
-    ("#Broker Name", "broker", |one| {
-        same(&*one.queue.broker_name)
+    ("#Topic", "topic", |received| same(&*received.queue.topic)),
+    ("#Broker Name", "broker", |received| {
+        same(&*received.queue.broker_name)
     }),
-    ("#QID", "queueId", |one| same(one.queue.queue_id)),
-    ("#Waiting", "waiting", |one| same(one.waiting)),
-    ("#In Flight", "inFlight", |one| same(one.in_flight)),
-    ("#Oldest Offset", "oldestOffset", |one| {
-        same(one.oldest_offset)
+    ("#QID", "queueId", |received| same(received.queue.queue_id)),
+    ("#Waiting", "waiting", |received| same(received.waiting)),
+    ("#In Flight", "inFlight", |received| {
+        same(received.in_flight)
     }),
-    ("#Oldest Stored", "oldestStored", |one| {
-        shown(one.oldest_timestamp, text::time_or_na(one.oldest_timestamp))
+    ("#Oldest Offset", "oldestOffset", |received| {
+        same(received.oldest_offset)
+    }),
+    ("#Oldest Stored", "oldestStored", |received| {
+        shown(
+            received.oldest_timestamp,
+            text::time_or_na(received.oldest_timestamp),
+        )
     }),
 ];

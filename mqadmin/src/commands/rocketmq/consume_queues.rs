@@ -1,4 +1,4 @@
-//! Entries of consume queues.
+//! `mqadmin queryCq`: prints the raw entries of a consume queue, the per-queue index that points into the commit log.
 
 use clap::Args;
 use minimq_protocol::json::Flavour;
@@ -56,24 +56,30 @@ async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
         .admin
         .consume_queue(&addr, (topic, args.queue), index, count, group)
         .await?;
-    let rule = "=".repeat(38);
+    let separator = "=".repeat(38);
     let mut report = Report::new(json_of(&found));
     if let Some(subscription) = &found.subscription_data {
         let text = String::from_utf8_lossy(&subscription.to_json(Flavour::Standard)).into_owned();
-        report = report.line("Subscription data: ").line(text).line(&*rule);
+        report = report
+            .line("Subscription data: ")
+            .line(text)
+            .line(&*separator);
     }
-    // Brokers send this word for a group without an SQL filter.
+    // Brokers send the string "null" for a group without an SQL filter.
     if let Some(filter) = found.filter_data.as_deref().filter(|text| *text != "null") {
-        report = report.line("Filter data: ").paragraph(filter).line(&*rule);
+        report = report
+            .line("Filter data: ")
+            .paragraph(filter)
+            .line(&*separator);
     }
     report = report.line("Queue data: ").line(format!(
         "max: {}, min: {}",
         found.max_queue_index, found.min_queue_index
     ));
-    for (at, entry) in found.queue_data.iter().flatten().enumerate() {
+    for (position, entry) in found.queue_data.iter().flatten().enumerate() {
         report = report
-            .line(&*rule)
-            .line(format!("idx: {}", index + at as i64))
+            .line(&*separator)
+            .line(format!("idx: {}", index + position as i64))
             .line(format!(
                 "ConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', eval={}, msg='{}'}}",
                 entry.physic_offset,
@@ -85,5 +91,5 @@ async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
                 entry.msg.as_deref().unwrap_or_default()
             ));
     }
-    Ok(report.line(rule))
+    Ok(report.line(separator))
 }

@@ -1,4 +1,5 @@
-//! Prints the messages of a topic or queue, optionally of a period.
+//! RocketMQ's commands `printMsg`, `printMsgByQueue` and `consumeMessage`, which print the messages of a topic or
+//! queue, optionally within a time range. None of them commits offsets.
 
 use std::collections::BTreeMap;
 
@@ -134,7 +135,8 @@ fn charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure
     Ok(given.unwrap_or(Charset::Utf8))
 }
 
-/// In RocketMQ 5, a light message queue has no route, and borrows that of another topic.
+/// Refuses to read a topic through the route of another. RocketMQ 5 does that for light message queues (LMQ), which are
+/// not supported here.
 pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Result<(), Failure> {
     match route_topic {
         Some(other) if other != topic => Err(Failure::Usage(format!(
@@ -146,7 +148,7 @@ pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Res
 
 async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     let (topic, tags) = (&args.topic, &args.tags);
-    let (bodies, charset, most) = (
+    let (bodies, charset, max_messages) = (
         args.print_body,
         charset(args.charset, args.print_body)?,
         args.max.unwrap_or(usize::MAX),
@@ -164,7 +166,7 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
             walk.from, walk.to
         ));
         walk.run(cx, |message| {
-            if json.len() >= most {
+            if json.len() >= max_messages {
                 return Ok(false);
             }
             lines.push(charset.line(&message, bodies));
@@ -181,7 +183,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
     let (prints, bodies, counts) = (args.print_msg, args.print_body, args.calculate);
     refuse_without(bodies && !prints, "--printBody", "--print-msg true")?;
-    let (charset, most) = (
+    let (charset, max_messages) = (
         charset(args.charset, args.print_body)?,
         args.max.unwrap_or(usize::MAX),
     );
@@ -195,7 +197,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
     let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);
     walk.run(cx, |message| {
-        if count >= most {
+        if count >= max_messages {
             return Ok(false);
         }
         count += 1;
@@ -232,7 +234,7 @@ fn no_such_queue(topic: &str) -> Failure {
     ))
 }
 
-/// Refuses what the stock tool refuses, with its texts.
+/// Rejects the same arguments as Apache RocketMQ's mqadmin, with the same messages.
 fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
     if args.max <= 0 {
@@ -270,23 +272,23 @@ fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
 async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
     check_consume(args)?;
     let (topic, broker) = (&args.topic, args.broker.as_deref());
-    let most = args.max as usize;
+    let max_messages = args.max as usize;
     let queue_id = args.queue_id;
     if broker.is_none() {
         cx.expect_sets_of(topic).await?;
     }
     let route = cx.admin.topic_route(topic).await?;
-    let wanted = |queue: &&MessageQueue| {
+    let is_selected = |queue: &&MessageQueue| {
         broker.is_none_or(|name| queue.broker_name == name)
             && queue_id.is_none_or(|id| queue.queue_id == id)
     };
-    let queues: Vec<&MessageQueue> = route.readable.iter().filter(wanted).collect();
+    let queues: Vec<&MessageQueue> = route.readable.iter().filter(is_selected).collect();
     if queues.is_empty() {
         return Err(no_such_queue(topic));
     }
     let (mut json, mut lines) = (Vec::new(), vec!["Consume ok".to_owned()]);
     for queue in queues {
-        if json.len() >= most {
+        if json.len() >= max_messages {
             break;
         }
         let mut walk = Walk::within(cx, queue, args.period.range()).await?;
@@ -295,7 +297,7 @@ async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
         walk.run(cx, |message| {
             lines.push(message_line(&message, true));
             json.push(message_json(&message));
-            Ok(json.len() < most)
+            Ok(json.len() < max_messages)
         })
         .await?;
     }

@@ -1,4 +1,5 @@
-//! Probes: sends messages to measure how long that takes.
+//! The commands that measure send latency with test messages (probes). As in RocketMQ, "RT" means response time, in
+//! milliseconds.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,9 @@ use crate::output::columns::{same, shown};
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Largest body of a probe, bytes.
+/// Maximum body size of a test message, in bytes.
 const MAX_SIZE: usize = 4 << 20;
-/// Most messages of one probe.
+/// Maximum number of test messages that can be requested.
 const MAX_COUNT: usize = 1_000_000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -34,7 +35,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
         danger: None,
-        run: &Run::of(check_times),
+        run: &Run::of(measure_topic),
     },
     CommandSpec {
         name: "clusterRT",
@@ -102,10 +103,10 @@ async fn probe(
     queue: &MessageQueue,
     size: usize,
 ) -> (Result<SendReceipt, Error>, f64) {
-    let begin = Instant::now();
+    let start = Instant::now();
     let message = Message::new(&queue.topic, vec![b'a'; size]);
     let sent = producer.send_to(queue, message).await;
-    let micros = (begin.elapsed().as_secs_f64() * 1_000_000.0).round();
+    let micros = (start.elapsed().as_secs_f64() * 1_000_000.0).round();
     (sent, micros / 1000.0)
 }
 
@@ -123,9 +124,11 @@ async fn producer(cx: &Context) -> Result<Producer, Failure> {
         .await?)
 }
 
-/// A queue of the broker's own topic. If no broker has this name, it is used as the name of a topic, as in the stock
-/// tool.
-async fn own_queues(producer: &Producer, broker: &str) -> Result<Vec<MessageQueue>, Failure> {
+/// The broker's queues of the built-in topic that is named after it.
+async fn broker_topic_queues(
+    producer: &Producer,
+    broker: &str,
+) -> Result<Vec<MessageQueue>, Failure> {
     let mut queues = producer.queues(broker).await?;
     queues.retain(|queue| queue.broker_name == broker);
     Ok(queues)
@@ -135,8 +138,8 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     let broker = args.broker.as_str();
     let size = args.message_size;
     let known = cx.places(None).await?;
-    if !known.iter().any(|place| place.broker == broker) {
-        let mut names: Vec<&str> = known.iter().map(|place| place.broker.as_str()).collect();
+    if !known.iter().any(|member| member.broker == broker) {
+        let mut names: Vec<&str> = known.iter().map(|member| member.broker.as_str()).collect();
         names.dedup();
         return Err(Failure::NotFound(format!(
             "no broker {broker}; known: {}",
@@ -144,7 +147,7 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
         )));
     }
     let producer = producer(cx).await?;
-    let queues = own_queues(&producer, broker).await?;
+    let queues = broker_topic_queues(&producer, broker).await?;
     let queue = queues
         .first()
         .ok_or_else(|| Failure::NotFound(format!("topic {broker} has no queue at {broker}")))?;
@@ -179,40 +182,40 @@ fn describe(receipt: &SendReceipt) -> String {
     )
 }
 
-async fn check_times(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
+async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let topic = &args.topic;
     let producer = producer(cx).await?;
     let queues = producer.queues(topic).await?;
     let (mut sends, mut missing) = (Vec::new(), Vec::new());
     let (mut sum, mut counted) = (0.0, 0u32);
-    for (at, queue) in queues.iter().cycle().take(args.amount).enumerate() {
+    for (index, queue) in queues.iter().cycle().take(args.amount).enumerate() {
         let (sent, rt) = probe(&producer, queue, args.size).await;
-        let done = sent.is_ok();
+        let succeeded = sent.is_ok();
         if let Err(error) = sent {
             missing.push(error.to_string());
         }
         // The first send opens the connection, so it is not measured.
-        if at > 0 {
+        if index > 0 {
             sum += rt;
             counted += 1;
         }
-        sends.push((queue, done, rt));
+        sends.push((queue, succeeded, rt));
     }
     producer.shutdown().await;
     let average = (counted > 0).then(|| sum / f64::from(counted));
-    let shown_average = average.map_or("NaN".to_owned(), |average| format!("{average:.2}"));
+    let average_text = average.map_or("NaN".to_owned(), |average| format!("{average:.2}"));
     let report = Report::default().columns(
         &sends,
         &[
             ("#Broker Name", "broker", |(q, ..)| same(&*q.broker_name)),
             ("#QID", "queueId", |(q, ..)| same(q.queue_id)),
-            ("#Send Result", "sent", |(_, done, _)| same(*done)),
+            ("#Send Result", "sent", |(_, succeeded, _)| same(*succeeded)),
             ("#RT", "rtMs", |(.., rt)| shown(*rt, format!("{rt:.0}"))),
         ],
     );
     Ok(report
         .wrap_json(|sends| json!({ "sends": sends, "averageMs": average }))
-        .line(format!("Avg RT: {shown_average}"))
+        .line(format!("Avg RT: {average_text}"))
         .missing(missing))
 }
 
@@ -229,36 +232,36 @@ async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
 async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let amount = args.amount;
     let room = args.machine_room.as_deref().unwrap_or("noname");
-    let places = cx.masters(args.cluster.as_deref()).await?;
+    let masters = cx.masters(args.cluster.as_deref()).await?;
     let producer = producer(cx).await?;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
-    for place in &places {
-        let queues = own_queues(&producer, &place.broker).await;
-        let (mut done, mut failed, mut sum) = (0u32, 0u32, 0.0);
+    for member in &masters {
+        let queues = broker_topic_queues(&producer, &member.broker).await;
+        let (mut succeeded, mut failed, mut sum) = (0u32, 0u32, 0.0);
         match queues {
             Ok(queues) => {
-                for (at, queue) in queues.iter().cycle().take(amount).enumerate() {
+                for (index, queue) in queues.iter().cycle().take(amount).enumerate() {
                     let (sent, rt) = probe(&producer, queue, args.size).await;
                     match sent {
-                        Ok(_) => done += 1,
+                        Ok(_) => succeeded += 1,
                         Err(error) => {
                             if failed == 0 {
-                                missing.push(format!("{}: {error}", place.broker));
+                                missing.push(format!("{}: {error}", member.broker));
                             }
                             failed += 1;
                         }
                     }
-                    if at > 0 || amount == 1 {
+                    if index > 0 || amount == 1 {
                         sum += rt;
                     }
                 }
             }
-            Err(failure) => missing.push(format!("{}: {}", place.broker, failure.describe())),
+            Err(failure) => missing.push(format!("{}: {}", member.broker, failure.describe())),
         }
         let counted = (amount as f64 - 1.0).max(1.0);
         let rt = sum / counted;
         let now = crate::output::text::now_ms();
-        rows.push((place, rt, done, failed, now));
+        rows.push((member, rt, succeeded, failed, now));
     }
     producer.shutdown().await;
     let report = Report::default().columns(
@@ -267,16 +270,18 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             ("#Cluster Name", "cluster", |(p, ..)| same(&*p.cluster)),
             ("#Broker Name", "broker", |(p, ..)| same(&*p.broker)),
             ("#RT", "rtMs", |(_, rt, ..)| shown(*rt, format!("{rt:.2}"))),
-            ("#successCount", "sent", |(_, _, done, ..)| same(*done)),
+            ("#successCount", "sent", |(_, _, succeeded, ..)| {
+                same(*succeeded)
+            }),
             ("#failCount", "failed", |(.., failed, _)| same(*failed)),
         ],
     );
     let report = if args.print_log {
         report
             .without_text()
-            .lines(rows.iter().map(|(place, rt, .., now)| {
+            .lines(rows.iter().map(|(member, rt, .., now)| {
                 let now = crate::output::text::time_or_na(*now);
-                format!("{now}|{room}|{}|{}|{rt:.0}", place.cluster, place.broker)
+                format!("{now}|{room}|{}|{}|{rt:.0}", member.cluster, member.broker)
             }))
     } else {
         report

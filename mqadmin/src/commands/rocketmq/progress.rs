@@ -1,4 +1,6 @@
-//! The progress of consumer groups: of one group by queue, or of all groups.
+//! `mqadmin consumerProgress`: the offsets and lag of one consumer group by queue, or the total lag of all groups. A
+//! "received" queue is one from which the group receives and acknowledges single messages (RocketMQ's POP mode) instead
+//! of pulling.
 
 use std::collections::BTreeMap;
 
@@ -81,18 +83,18 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     if let Some(topic) = topic {
         cx.admin.topic_route(topic).await?;
     }
-    let is_wanted = |queue: &MessageQueue| {
+    let is_selected = |queue: &MessageQueue| {
         sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
     };
     let stats = group_stats(cx, group, topic).await;
-    // Also if that has failed, because a group without offsets may have lost messages.
+    // Warn of lost messages even if the stats could not be read: a group without offsets may have lost some too.
     for loss in losses::of_group(cx, group, args.cluster.as_deref()).await {
         if topic.is_none_or(|topic| loss.topic == topic) {
             cx.reach.warn(loss.description);
         }
     }
     let mut stats = stats?;
-    stats.offset_table.retain(|queue, _| is_wanted(queue));
+    stats.offset_table.retain(|queue, _| is_selected(queue));
     let owners = if shows_clients {
         owners(cx, group).await
     } else {
@@ -102,12 +104,13 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         Err(Error::GroupNotFound { .. }) => Vec::new(),
         answer => answer?,
     };
-    received.retain(|received| is_wanted(&received.queue));
-    received.retain(|one| {
-        one.waiting + one.in_flight > 0 || !one.queue.topic.starts_with(name::RETRY_PREFIX)
+    received.retain(|received| is_selected(&received.queue));
+    received.retain(|row| {
+        row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // For stock tools, the broker subtracts the lag of such a queue from its end.
-    let oldest = BTreeMap::from_iter(received.iter().map(|one| (&one.queue, one.oldest_offset)));
+    // For a received queue, the broker reports `end - lag` as the consumer offset, for the sake of RocketMQ's tools.
+    // Show the oldest unacknowledged offset instead.
+    let oldest = BTreeMap::from_iter(received.iter().map(|row| (&row.queue, row.oldest_offset)));
     let queues: Vec<_> = stats
         .offset_table
         .iter()
@@ -118,38 +121,38 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
                 .get(queue)
                 .copied()
                 .unwrap_or(offsets.consumer_offset),
-            diff: offsets.broker_offset - offsets.consumer_offset,
+            lag: offsets.broker_offset - offsets.consumer_offset,
             client: owners.get(queue).map(String::as_str),
         })
         .collect();
     let mut columns: Vec<Column<QueueProgress<'_>>> = vec![
-        ("#Topic", "topic", |one| same(&*one.queue.topic)),
-        ("#Broker Name", "broker", |one| {
-            same(&*one.queue.broker_name)
+        ("#Topic", "topic", |row| same(&*row.queue.topic)),
+        ("#Broker Name", "broker", |row| {
+            same(&*row.queue.broker_name)
         }),
-        ("#QID", "queueId", |one| same(one.queue.queue_id)),
-        ("#Broker Offset", "brokerOffset", |one| {
-            same(one.offsets.broker_offset)
+        ("#QID", "queueId", |row| same(row.queue.queue_id)),
+        ("#Broker Offset", "brokerOffset", |row| {
+            same(row.offsets.broker_offset)
         }),
-        ("#Consumer Offset", "consumerOffset", |one| same(one.offset)),
-        ("", "client", |one| same(one.client)),
-        ("#Diff", "diff", |one| same(one.diff)),
-        ("#LastTime", "lastTime", |one| {
-            let last = one.offsets.last_timestamp;
+        ("#Consumer Offset", "consumerOffset", |row| same(row.offset)),
+        ("", "client", |row| same(row.client)),
+        ("#Diff", "diff", |row| same(row.lag)),
+        ("#LastTime", "lastTime", |row| {
+            let last = row.offsets.last_timestamp;
             shown(last, text::time_or_na(last))
         }),
     ];
     if shows_clients {
         // The part of the client id before the @ is the address.
-        let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |one| {
+        let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |row| {
             same(
-                one.client
+                row.client
                     .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
             )
         });
         columns.insert(5, ip);
     }
-    let total: i64 = queues.iter().map(|one| one.diff).sum();
+    let total: i64 = queues.iter().map(|row| row.lag).sum();
     let tps = stats.consume_tps;
     let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
     let mut report = Report::default().columns(&queues, &columns);
@@ -180,7 +183,7 @@ struct QueueProgress<'a> {
     queue: &'a MessageQueue,
     offsets: &'a OffsetWrapper,
     offset: i64,
-    diff: i64,
+    lag: i64,
     client: Option<&'a str>,
 }
 
@@ -188,29 +191,29 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     let order = args.sort.unwrap_or(Order::Name);
     cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = all_groups(cx).await?;
-    order.sort(&mut groups, |one| {
-        (one.clients.len() as i64, one.tps, one.diff)
+    order.sort(&mut groups, |row| {
+        (row.clients.len() as i64, row.tps, row.diff)
     });
     let mut columns: Vec<Column<GroupProgress>> = vec![
-        ("#Group", "group", |one| same(&*one.group)),
-        ("#Count", "count", |one| same(one.clients.len())),
-        ("#Version", "version", |one| {
+        ("#Group", "group", |row| same(&*row.group)),
+        ("#Count", "count", |row| same(row.clients.len())),
+        ("#Version", "version", |row| {
             same(
-                one.newest
+                row.newest
                     .as_ref()
                     .map_or("OFFLINE", |newest| &newest.version),
             )
         }),
-        ("#Type", "type", |one| same(one.kind())),
+        ("#Type", "type", |row| same(row.kind())),
         // The message model only applies to push consumers.
-        ("#Model", "model", |one| {
-            let model = one.model.filter(|_| one.kind() == "PUSH");
+        ("#Model", "model", |row| {
+            let model = row.model.filter(|_| row.kind() == "PUSH");
             same(model.map(|model| model.to_string()))
         }),
-        ("#TPS", "tps", |one| {
-            shown(one.tps, format!("{:.0}", one.tps))
+        ("#TPS", "tps", |row| {
+            shown(row.tps, format!("{:.0}", row.tps))
         }),
-        ("#Diff Total", "diffTotal", |one| same(one.diff)),
+        ("#Diff Total", "diffTotal", |row| same(row.diff)),
     ];
     columns.extend(lag_details(false));
     Ok(Report::default()

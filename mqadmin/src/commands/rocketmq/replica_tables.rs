@@ -1,4 +1,5 @@
-//! What a terminal shows of `broker replicas` and `broker elections`: one row for each broker.
+//! The tables that `mqadmin broker replicas` (replication lag) and `broker elections` (masters and in-sync replicas)
+//! print on a terminal, with one row for each broker.
 
 use minimq_protocol::body::{HaRuntimeInfo, ReplicasInfo};
 
@@ -6,16 +7,16 @@ use crate::output::columns::same;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 
-/// What is missing at this speed takes so long.
-pub(super) fn time_left(missing: i64, per_second: i64) -> String {
-    match (missing, per_second) {
+/// Estimates how long a slave needs to catch up. Empty if it has no lag, and "?" if nothing is being transferred.
+pub(super) fn time_left(lag_bytes: i64, bytes_per_second: i64) -> String {
+    match (lag_bytes, bytes_per_second) {
         (..=0, _) => String::new(),
         (_, ..=0) => "?".to_owned(),
-        _ => format!("{} s", missing / per_second + 1),
+        _ => format!("{} s", lag_bytes / bytes_per_second + 1),
     }
 }
 
-/// A copy of a log, as a master or the slave itself reports it.
+/// The replication state of a slave, as its master or the slave itself reports it.
 struct Replica<'a> {
     addr: &'a str,
     master: &'a str,
@@ -23,7 +24,8 @@ struct Replica<'a> {
     bytes_per_second: i64,
 }
 
-/// `brokers` has the answer of each address. A master knows only the outgoing ports of its slaves, so their own answers are preferred.
+/// Builds the table from each broker's address and replication state. A master knows only the outgoing ports of its
+/// slaves, so if any slave has answered, only the slaves' own answers are used.
 pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let (mut report, mut rows) = (Report::default(), Vec::new());
     for (master, info) in brokers.iter().filter(|(_, info)| info.master) {
@@ -46,13 +48,13 @@ pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
         rows.clear();
     }
     for (addr, info) in brokers {
-        let copy = &info.ha_client_runtime_info;
+        let slave_state = &info.ha_client_runtime_info;
         if !info.master {
             rows.push(Replica {
                 addr,
-                master: copy.master_addr.as_deref().unwrap_or("unknown"),
-                lag_bytes: copy.master_flush_offset - copy.max_offset,
-                bytes_per_second: copy.transferred_byte_in_second,
+                master: slave_state.master_addr.as_deref().unwrap_or("unknown"),
+                lag_bytes: slave_state.master_flush_offset - slave_state.max_offset,
+                bytes_per_second: slave_state.transferred_byte_in_second,
             });
         }
         if let Some(trouble) = &info.trouble {

@@ -1,4 +1,5 @@
-//! How far the copies of brokers are: a master's slaves, or a slave. Who is in sync, as the name servers know it.
+//! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` asks the name servers that elect
+//! masters for the master and the in-sync replicas of each broker set.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "getSyncStateSet -b broker-a",
         danger: None,
         run: &Run::of(async |cx, args: &GetSyncStateSetArgs| {
-            repeat(cx, args.interval, args.times, || in_sync(cx, args)).await
+            repeat(cx, args.interval, args.times, || sync_state_sets(cx, args)).await
         }),
     },
 ];
@@ -75,18 +76,18 @@ struct GetSyncStateSetArgs {
     times: Option<u64>,
 }
 
-async fn in_sync(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
+async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
     let brokers: Vec<String> = match (args.broker.as_deref(), args.cluster.as_deref()) {
         (Some(broker), _) => vec![broker.to_owned()],
         (None, Some(cluster)) => {
-            let places = cx.members(Some(cluster)).await?;
-            places.into_iter().map(|place| place.broker).collect()
+            let members = cx.members(Some(cluster)).await?;
+            members.into_iter().map(|member| member.broker).collect()
         }
         (None, None) => Vec::new(),
     };
     let leader = leader(cx, args.controllers.as_deref()).await?;
-    let told = cx.admin.in_sync_sets(&leader, &brokers).await?;
-    let sets = &told.replicas_info_table;
+    let answer = cx.admin.in_sync_sets(&leader, &brokers).await?;
+    let sets = &answer.replicas_info_table;
     if let (Some(broker), true) = (args.broker.as_deref(), sets.is_empty()) {
         return Err(Failure::NotFound(format!(
             "no broker named {broker} has reported to the name servers"
@@ -96,20 +97,20 @@ async fn in_sync(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
         true => Report::default().line("No broker has reported to the name servers."),
         false if dialect::is_plain() => replica_tables::elections(sets.values()),
         false => sets.iter().fold(Report::default(), |report, (name, set)| {
-            in_sync_set(report, name, set)
+            add_sync_state_set(report, name, set)
         }),
     };
-    let json = value_of(&told.to_wire());
+    let json = value_of(&answer.to_wire());
     Ok(report.with_json(json.get("replicasInfoTable").cloned().unwrap_or_default()))
 }
 
-/// As the stock tool prints it.
-fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
+/// Adds one broker set to the report, in the format of Apache RocketMQ's mqadmin.
+fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
     let or_none = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
-    let replica = |one: &ReplicaIdentity| {
+    let replica = |identity: &ReplicaIdentity| {
         format!(
             "ReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
-            one.broker_name, one.broker_id, one.broker_address, one.alive
+            identity.broker_name, identity.broker_id, identity.broker_address, identity.alive
         )
     };
     let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
@@ -140,8 +141,8 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     let brokers = match args.target.broker.as_deref() {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {
-            let places = cx.members(args.target.cluster.as_deref()).await?;
-            places.into_iter().map(|place| place.addr).collect()
+            let members = cx.members(args.target.cluster.as_deref()).await?;
+            members.into_iter().map(|member| member.addr).collect()
         }
     };
     let answers = cx.all(&brokers, |addr| cx.admin.replication(addr)).await;
@@ -161,27 +162,27 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     let report = if dialect::is_plain() {
         replica_tables::replicas(&states)
     } else {
-        stock_report(&states)
+        rocketmq_style_report(&states)
     };
     Ok(report.with_json(Value::Object(json)).missing(missing))
 }
 
-fn stock_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
+fn rocketmq_style_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let mut report = Report::default();
     for (addr, info) in brokers {
         report = if info.master {
-            master(report, addr, info)
+            add_master(report, addr, info)
         } else {
-            slave(report, addr, &info.ha_client_runtime_info)
+            add_slave(report, addr, &info.ha_client_runtime_info)
         };
-        if let Some(trouble) = &info.trouble {
-            report = report.painted(Colour::Red, format!("#Trouble\t{trouble}"));
+        if let Some(problem) = &info.trouble {
+            report = report.painted(Colour::Red, format!("#Trouble\t{problem}"));
         }
     }
     report
 }
 
-fn master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
+fn add_master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
     let slaves = &info.ha_connection_info;
     let report = report
         .line("")
@@ -195,49 +196,60 @@ fn master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
     report.text_columns(
         slaves,
         &[
-            ("#SlaveAddr", |one| same(&*one.addr)),
-            ("#SlaveAckOffset", |one| same(one.slave_ack_offset)),
-            ("#Diff", |one| same(one.diff)),
-            ("#TransferSpeed(KB/s)", |one| {
-                same(kilobytes(one.transferred_byte_in_second))
+            ("#SlaveAddr", |connection| same(&*connection.addr)),
+            ("#SlaveAckOffset", |connection| {
+                same(connection.slave_ack_offset)
             }),
-            ("#Status", |one| {
-                same(if one.in_sync { "OK" } else { "Fall Behind" })
-                    .colour_row_if(!one.in_sync, Colour::Yellow)
+            ("#Diff", |connection| same(connection.diff)),
+            ("#TransferSpeed(KB/s)", |connection| {
+                same(kilobytes(connection.transferred_byte_in_second))
             }),
-            ("#TransferFromWhere", |one| same(one.transfer_from_where)),
-            ("#TimeLeft", |one| {
-                same(time_left(one.diff, one.transferred_byte_in_second))
+            ("#Status", |connection| {
+                same(if connection.in_sync {
+                    "OK"
+                } else {
+                    "Fall Behind"
+                })
+                .colour_row_if(!connection.in_sync, Colour::Yellow)
+            }),
+            ("#TransferFromWhere", |connection| {
+                same(connection.transfer_from_where)
+            }),
+            ("#TimeLeft", |connection| {
+                same(time_left(
+                    connection.diff,
+                    connection.transferred_byte_in_second,
+                ))
             }),
         ],
     )
 }
 
-fn slave(report: Report, addr: &str, copy: &HaClientRuntimeInfo) -> Report {
-    let missing = (copy.master_flush_offset - copy.max_offset).max(0);
+fn add_slave(report: Report, addr: &str, state: &HaClientRuntimeInfo) -> Report {
+    let lag_bytes = (state.master_flush_offset - state.max_offset).max(0);
     let mut report = report
         .line("")
         .line(format!("#SlaveAddr\t{addr}"))
         .line(format!(
             "#MasterAddr\t{}",
-            copy.master_addr.as_deref().unwrap_or("unknown")
+            state.master_addr.as_deref().unwrap_or("unknown")
         ))
-        .line(format!("#CommitLogMaxOffset\t{}", copy.max_offset))
+        .line(format!("#CommitLogMaxOffset\t{}", state.max_offset))
         .line(format!(
             "#TransferSpeed(KB/s)\t{}",
-            kilobytes(copy.transferred_byte_in_second)
+            kilobytes(state.transferred_byte_in_second)
         ))
         .line(format!(
             "#LastReadTime\t{}",
-            text::time_or_na(copy.last_read_timestamp)
+            text::time_or_na(state.last_read_timestamp)
         ))
         .line(format!(
             "#LastWriteTime\t{}",
-            text::time_or_na(copy.last_write_timestamp)
+            text::time_or_na(state.last_write_timestamp)
         ))
-        .line(format!("#MasterFlushOffset\t{}", copy.master_flush_offset))
-        .line(format!("#Diff\t{missing}"));
-    let left = time_left(missing, copy.transferred_byte_in_second);
+        .line(format!("#MasterFlushOffset\t{}", state.master_flush_offset))
+        .line(format!("#Diff\t{lag_bytes}"));
+    let left = time_left(lag_bytes, state.transferred_byte_in_second);
     if !left.is_empty() {
         report = report.line(format!("#TimeLeft\t{left}"));
     }

@@ -1,4 +1,5 @@
-//! Names the entries that new ones replace. A policy keeps only the newest for a resource, so a second Deny can lift the first.
+//! Warns when an ACL update overwrites existing policy entries. A policy keeps only the newest entry for each resource,
+//! so adding a second Deny can silently lift the first.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -23,7 +24,7 @@ pub(crate) fn replaced_entries(
 ) -> Vec<String> {
     let before = match before {
         Ok(before) => before,
-        // An account may have the right to change without the right to look.
+        // Only warn: an account may be allowed to change policies but not to read them.
         Err(error) => {
             let cause = Failure::from(error).describe();
             return vec![format!(
@@ -66,7 +67,7 @@ fn entries(acl: &AclInfo) -> impl Iterator<Item = (Key, &PolicyEntryInfo)> {
     })
 }
 
-/// Brokers read the type in `TYPE:NAME` in any case.
+/// Lowercases the type in `TYPE:NAME`, which brokers treat as case-insensitive.
 pub(crate) fn normalized(text: &str) -> String {
     let (kind, name) = text.split_once(':').unwrap_or(("", text));
     format!("{}:{name}", kind.trim().to_lowercase())

@@ -1,4 +1,4 @@
-//! Lists topics with their size, rate and lag.
+//! Tables of topics with their size, rate and lag: `mqadmin topic top`, and the detailed form of `topicList`.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct TopArgs {
     max: usize,
 }
 
-/// Includes retries, dead letters and the brokers' own topics, since they take space too.
+/// Lists the largest topics. Includes retry, dead-letter and system topics, since they take disk space too.
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let names = cx.admin.topics().await?;
@@ -85,10 +85,11 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     )
 }
 
-/// `topicList` with figures. Scripts get sizes and times only in JSON, and their size is the number of messages.
+/// `topicList` with stats. Piped output has byte sizes and lag times only in JSON, and sorts by message count if
+/// `order` is by size.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
-    // Each request has its own time limit.
+    // The overall timeout is generous, because each request has its own.
     let (mut list, mut missing) = topics(cx, names, order, Duration::from_secs(3600)).await;
     // Name servers list all topics, while brokers report only those that the user may see.
     if missing.is_empty() && list.iter().any(|row| row.total.is_none()) {
