@@ -127,9 +127,11 @@ impl<'g> Output<'g> {
             Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
             Layout::Body => message.body().to_vec(),
             Layout::Json => escaped(&message_json(message).to_string()),
-            Layout::Text if self.path.is_some() => {
-                escaped(&Charset::Utf8.stock_line(&message.queue().broker_name, message, true))
-            }
+            Layout::Text if self.path.is_some() => escaped(&Charset::Utf8.rocketmq_style_line(
+                &message.queue().broker_name,
+                message,
+                true,
+            )),
             Layout::Text => escaped(&message_line(message, true)),
         };
         bytes.push(b'\n');

@@ -1,4 +1,6 @@
-//! Runs a filter in this process, alone or beside another one.
+//! `mqadmin filterTest`: runs a WebAssembly filter or a `--where` expression locally on the messages of a file or
+//! topic, and counts how many it keeps, drops or fails on. `--against` compares its verdicts with those of a second
+//! filter.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,7 +14,7 @@ use serde_json::json;
 use super::filter_deploy::{Parameter, name_and_version, parameters};
 use super::message_files::{Lines, MessageSpec};
 use super::wasm::{LocalFilter, LogLine, Summary, read_module};
-use crate::commands::shared::formats::{message_json, message_line, value_of};
+use crate::commands::shared::formats::{message_json, message_line, parse_json_or_null};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::period::StockPeriod;
@@ -25,7 +27,7 @@ use crate::queries::where_filter::{WhereFilter, WhereRun};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// How many failures and differences are listed.
-const TOLD: usize = 20;
+const MAX_LISTED: usize = 20;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterTest",
@@ -99,7 +101,7 @@ impl TestedFilter {
     }
 }
 
-/// A filter, and what it has decided.
+/// A filter under test, with the counts of its verdicts and its run times.
 struct Tally {
     /// The file, `NAME@VERSION`, or the expression.
     name: String,
@@ -115,15 +117,21 @@ struct Tally {
 const KEPT: &str = "kept";
 
 impl Tally {
-    /// `given` is a file if there is one, or if it cannot be the name of a deployed filter.
-    async fn load(cx: &Context, args: &FilterTestArgs, given: &str) -> Result<Self, Failure> {
-        let (name, module) = if Path::new(given).is_file() || given.contains(['.', '/']) {
-            (given.to_owned(), read_module(given)?)
-        } else {
-            let (name, version) = name_and_version(given)?;
-            let (found, module) = cx.admin.filter_module(name, version).await?;
-            (format!("{name}@{}", found.version), module)
-        };
+    /// Loads and compiles a module. `file_or_name` is a path if that file exists or if it contains `.` or `/`;
+    /// otherwise it names a deployed filter.
+    async fn load(
+        cx: &Context,
+        args: &FilterTestArgs,
+        file_or_name: &str,
+    ) -> Result<Self, Failure> {
+        let (name, module) =
+            if Path::new(file_or_name).is_file() || file_or_name.contains(['.', '/']) {
+                (file_or_name.to_owned(), read_module(file_or_name)?)
+            } else {
+                let (name, version) = name_and_version(file_or_name)?;
+                let (found, module) = cx.admin.filter_module(name, version).await?;
+                (format!("{name}@{}", found.version), module)
+            };
         let group = args.group.as_deref().unwrap_or(TOOLS_CONSUMER_GROUP);
         let filter = LocalFilter::compile(
             &name,
@@ -153,19 +161,19 @@ impl Tally {
     }
 
     /// Passes a message to the filter. Returns `kept`, `dropped` or `failed`.
-    fn run(&mut self, name: impl Fn() -> String, record: &MessageView) -> &'static str {
-        let begin = Instant::now();
+    fn run(&mut self, message_label: impl Fn() -> String, record: &MessageView) -> &'static str {
+        let start = Instant::now();
         let verdict = self.filter.keeps(record);
-        self.times.push(begin.elapsed());
+        self.times.push(start.elapsed());
         if let TestedFilter::Module(module) = &self.filter {
-            self.log.extend(module.take_log(&name));
+            self.log.extend(module.take_log(&message_label));
         }
         let (count, word) = match verdict {
             Ok(true) => (&mut self.kept, KEPT),
             Ok(false) => (&mut self.dropped, "dropped"),
             Err(error) => {
-                if self.failures.len() < TOLD {
-                    self.failures.push((name(), error));
+                if self.failures.len() < MAX_LISTED {
+                    self.failures.push((message_label(), error));
                 }
                 (&mut self.failed, "failed")
             }
@@ -174,8 +182,9 @@ impl Tally {
         word
     }
 
+    /// Returns the results as JSON, and as text: a summary line, then one line for each listed failure.
     fn report(&mut self) -> (serde_json::Value, Vec<String>) {
-        let (p50, p99) = (self.micros(0.5), self.micros(0.99));
+        let (p50, p99) = (self.quantile_micros(0.5), self.quantile_micros(0.99));
         let (kept, dropped, failed) = (self.kept, self.dropped, self.failed);
         let filter = self.filter.summary();
         let failures = self
@@ -193,7 +202,7 @@ impl Tally {
             "log": Vec::from_iter(log), "omittedLogLines": filter.omitted_log_lines,
             "unreadParameters": filter.unread_parameters,
         });
-        let sum = format!(
+        let summary_line = format!(
             "{}: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
             text::count(self.total(), "message")
         );
@@ -203,7 +212,7 @@ impl Tally {
                 text::one_line(&format!("{message}: {error}"), usize::MAX)
             )
         });
-        (json, [sum].into_iter().chain(failures).collect())
+        (json, [summary_line].into_iter().chain(failures).collect())
     }
 
     fn log_lines(&self) -> Vec<String> {
@@ -228,10 +237,12 @@ impl Tally {
         unread.map(|parameter| format!("{} never read the parameter {parameter}", self.name))
     }
 
-    fn micros(&mut self, share: f64) -> f64 {
+    fn quantile_micros(&mut self, quantile: f64) -> f64 {
         self.times.sort_unstable();
-        let at = (self.times.len() as f64 * share) as usize;
-        let time = self.times.get(at.min(self.times.len().saturating_sub(1)));
+        let index = (self.times.len() as f64 * quantile) as usize;
+        let time = self
+            .times
+            .get(index.min(self.times.len().saturating_sub(1)));
         time.map_or(0.0, |time| time.as_secs_f64() * 1e6)
     }
 }
@@ -240,16 +251,21 @@ impl Tally {
 struct Comparison {
     other: Tally,
     differing: u64,
-    /// The first of them: the message, and the verdicts of both.
+    /// The first differences: each message's label, the tested filter's verdict, and that of `other`.
     differences: Vec<(String, &'static str, &'static str)>,
 }
 
 impl Comparison {
-    fn run(&mut self, name: impl Fn() -> String, record: &MessageView, verdict: &'static str) {
-        let other = self.other.run(&name, record);
+    fn run(
+        &mut self,
+        message_label: impl Fn() -> String,
+        record: &MessageView,
+        verdict: &'static str,
+    ) {
+        let other = self.other.run(&message_label, record);
         self.differing += u64::from(other != verdict);
-        if other != verdict && self.differences.len() < TOLD {
-            self.differences.push((name(), verdict, other));
+        if other != verdict && self.differences.len() < MAX_LISTED {
+            self.differences.push((message_label(), verdict, other));
         }
     }
 
@@ -291,9 +307,9 @@ impl FilterTestArgs {
         refuse_without(self.bodies && self.file.is_none(), "--bodies", "--file")
     }
 
-    fn message_in(&self, line: &[u8]) -> Result<MessageSpec, String> {
+    fn parse_line(&self, line: &[u8]) -> Result<MessageSpec, String> {
         if self.bodies {
-            // Of indented JSON, some lines would fail and others would count as bodies.
+            // Reject pretty-printed JSON: some of its lines would fail, and others would count as bodies.
             if matches!(line.trim_ascii(), b"{" | b"[") {
                 return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of bodies".to_owned());
             }
@@ -309,7 +325,7 @@ impl FilterTestArgs {
 
 async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     args.check()?;
-    let most = args.max;
+    let max_messages = args.max;
     let (topic, file) = (args.topic.as_deref(), args.file.as_deref());
     let mut tally = match (&args.condition, &args.module) {
         (Some(condition), _) => Tally::new(
@@ -343,21 +359,22 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     match (topic, file) {
         (_, Some(file)) => {
             let mut source = Lines::open(file)?;
-            while tally.total() < most
+            while tally.total() < max_messages
                 && let Some((number, line)) = source.next()?
             {
-                let wrong = |why: String| Failure::Usage(format!("{file} line {number}: {why}"));
+                let line_error =
+                    |why: String| Failure::Usage(format!("{file} line {number}: {why}"));
                 let record = args
-                    .message_in(&line)
-                    .and_then(|described| described.to_record(topic.unwrap_or_default()))
-                    .map_err(wrong)?;
+                    .parse_line(&line)
+                    .and_then(|spec| spec.to_record(topic.unwrap_or_default()))
+                    .map_err(line_error)?;
                 let kept = keeps(&mut tally, &|| format!("line {number}"), &record);
                 if kept && prints {
                     let text = String::from_utf8_lossy(&line).into_owned();
-                    // Parsing a body would round its numbers, and lose one that is no JSON.
+                    // Keep a body as text: parsing would round its numbers, and lose a body that is not JSON.
                     json.push(match args.bodies {
                         true => json!({ "body": text }),
-                        false => value_of(&line),
+                        false => parse_json_or_null(&line),
                     });
                     lines.push(text);
                 }
@@ -368,7 +385,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             for queue in route.readable.iter() {
                 let walk = Walk::within(cx, queue, args.period.checked()?).await?;
                 walk.run(cx, |message| {
-                    if tally.total() >= most {
+                    if tally.total() >= max_messages {
                         return Ok(false);
                     }
                     let kept = keeps(&mut tally, &|| message.id(), message.record());
@@ -391,27 +408,27 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     if let Some(comparison) = &comparison {
         lines.extend(comparison.other.log_lines());
     }
-    let (mut all, sums) = tally.report();
-    all["keptMessages"] = json.into();
-    let mut report = Report::default().lines(lines).line(&sums[0]);
-    for failure in &sums[1..] {
+    let (mut result_json, summary_lines) = tally.report();
+    result_json["keptMessages"] = json.into();
+    let mut report = Report::default().lines(lines).line(&summary_lines[0]);
+    for failure in &summary_lines[1..] {
         report = report.painted(Colour::Red, failure);
     }
     for warning in tally.parameter_warnings() {
         report = report.painted(Colour::Yellow, warning);
     }
     if let TestedFilter::Expression(run) = &tally.filter {
-        all["mismatches"] = json_of(&run.mismatches().kinds);
-        all["hints"] = run.hints().into();
+        result_json["mismatches"] = json_of(&run.mismatches().kinds);
+        result_json["hints"] = run.hints().into();
         for hint in run.hints() {
             report = report.painted(Colour::Yellow, hint);
         }
     }
     if let Some(comparison) = comparison {
         let (json, lines) = comparison.report(&tally.name);
-        (all["against"], report) = (json, report.lines(lines));
+        (result_json["against"], report) = (json, report.lines(lines));
     }
-    report = report.with_json(all);
+    report = report.with_json(result_json);
     if tally.failed > 0 {
         report = report.partly(format!(
             "the filter failed on {}",

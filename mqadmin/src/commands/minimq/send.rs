@@ -1,4 +1,5 @@
-//! `send`: sends messages from arguments, files or a pipe.
+//! `mqadmin send` (`topic produce`): validates the options, sends messages from arguments, a file or a pipe, and
+//! reports the result. With `--count` it is a simple benchmark.
 
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +14,7 @@ use minimq_protocol::body::TopicExtras;
 use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
-use super::send_input::{CHUNK, Delay, Envelope, Framing, Input, Messages, Source};
+use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};
 use super::send_pipeline::Importer;
 use crate::commands::rocketmq::send_message::chosen_queue;
 use crate::connection::context::Context;
@@ -26,10 +27,10 @@ use crate::output::{terminal, text};
 use crate::queries::brokers::config;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Most ids in the report.
+/// Maximum number of message ids in the report.
 const MAX_IDS: usize = 1000;
 /// The number of delay levels that a broker has by default.
-const USUAL_LEVELS: i32 = 18;
+const DEFAULT_DELAY_LEVELS: i32 = 18;
 const DEFAULT_SIZE: usize = 1024;
 /// The default of a broker's `maxMessageSize`.
 const MAX_SIZE: usize = 4 << 20;
@@ -104,25 +105,25 @@ fn source(args: &SendArgs) -> Result<Source, Failure> {
     if args.each.is_some() {
         return Err(Failure::Usage("--each has no effect on messages that are given as words: to read a file, put --file before its name".to_owned()));
     }
-    Ok(Source::Words {
+    Ok(Source::Arguments {
         count: args.count.unwrap_or(words.len()),
         bodies: words,
     })
 }
 
-/// Producers compress large bodies, so a repeated letter would flatter the benchmark.
+/// A random body. Producers compress large bodies, so a repeated letter would inflate the benchmark's results.
 fn random_text(len: usize) -> String {
     let random = RandomState::new();
-    String::from_iter((0..len).map(|at| char::from(b'!' + (random.hash_one(at) % 94) as u8)))
+    String::from_iter((0..len).map(|index| char::from(b'!' + (random.hash_one(index) % 94) as u8)))
 }
 
-/// Shows nothing for a few words, or while the user types the messages.
+/// The bar is hidden if the messages are just the arguments, or if the user types them.
 fn progress_bar(source: &Source) -> ProgressBar {
-    let is_wanted = match source {
-        Source::Words { bodies, count } => *count > bodies.len(),
+    let is_useful = match source {
+        Source::Arguments { bodies, count } => *count > bodies.len(),
         Source::File { path, .. } => path != "-" || !std::io::stdin().is_terminal(),
     };
-    if !is_wanted || !std::io::stderr().is_terminal() {
+    if !is_useful || !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
     let Some(count) = source.count() else {
@@ -133,7 +134,7 @@ fn progress_bar(source: &Source) -> ProgressBar {
     bar
 }
 
-fn check_wait(envelope: &Envelope) -> Result<(), Failure> {
+fn check_delay_options(envelope: &Envelope) -> Result<(), Failure> {
     match (envelope.delay, envelope.after, &envelope.at) {
         (None, None, Some(at)) if at.ms <= text::now_ms() => Err(Failure::Usage(format!(
             "--at {} is in the past: give a later time, with its day",
@@ -176,14 +177,14 @@ fn properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failure> {
     Ok(properties)
 }
 
-/// A broker takes its highest level in place of one that it does not have, and says nothing. Only unusual levels are checked, because an
-/// account that sends may lack the right to read settings.
-async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
-    if level <= USUAL_LEVELS {
+/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. Only levels
+/// beyond the default ones are checked, because a sending account may not be allowed to read settings.
+async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
+    if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());
     }
-    let places = cx.places(None).await?;
-    let configs = cx.all(&places, |place| config(cx, &place.addr)).await;
+    let brokers = cx.places(None).await?;
+    let configs = cx.all(&brokers, |broker| config(cx, &broker.addr)).await;
     let levels = configs
         .iter()
         .flatten()
@@ -196,7 +197,8 @@ async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
-/// Whether a topic is known to lack a setting at one of its brokers. An account that sends may lack the right to read settings.
+/// Whether the topic is known to lack a setting at one of its brokers, or does not exist. Other errors are ignored,
+/// because a sending account may not be allowed to read settings.
 async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) -> bool) -> bool {
     let brokers = match cx.admin.brokers_of(topic).await {
         Ok(brokers) => brokers,
@@ -212,8 +214,9 @@ async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) ->
         .any(|known| !has_setting(&known.extras))
 }
 
-/// A topic without a window would take the id, and store every repeat.
-async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
+/// Rejects `--dedup-id` for a topic without a deduplication window, which would accept the id and still store every
+/// duplicate.
+async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     let has_window = |extras: &TopicExtras| {
         extras
             .attributes
@@ -266,20 +269,20 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         properties: properties(envelope)?,
         envelope: envelope.clone(),
     };
-    check_wait(envelope)?;
+    check_delay_options(envelope)?;
     check_priority(args)?;
     if let Some(Delay::Level(level)) = envelope.delay {
-        check_level(cx, level).await?;
+        check_delay_level(cx, level).await?;
     }
     if envelope.dedup_id.is_some() {
-        check_window(cx, topic).await?;
+        check_dedup_window(cx, topic).await?;
     }
     if envelope.priority.is_some() {
         check_priority_topic(cx, topic).await?;
     }
-    let only = chosen_queue(topic, args.broker.as_deref(), args.queue_id)?;
+    let fixed_queue = chosen_queue(topic, args.broker.as_deref(), args.queue_id)?;
     if cx.dry_run {
-        return count(input.read(), topic).await;
+        return dry_run_report(input.spawn_reader(), topic).await;
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
     let is_new = matches!(
@@ -287,17 +290,17 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         Err(Error::TopicNotFound { .. })
     );
     let (bar, speed) = (progress_bar(&input.source), RefCell::default());
-    let begin = Instant::now();
-    let import = Importer {
+    let start = Instant::now();
+    let importer = Importer {
         cx,
         producer: &producer,
-        fixed_queue: only,
+        fixed_queue,
         queues: None,
         failed_queues: Default::default(),
         speed: &speed,
     };
-    let summary = send_all(input, import, &bar).await;
-    let elapsed = begin.elapsed();
+    let summary = send_all(input, importer, &bar).await;
+    let elapsed = start.elapsed();
     bar.finish_and_clear();
     producer.shutdown().await;
     let summary = summary?;
@@ -326,7 +329,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     Ok(report)
 }
 
-async fn count(mut messages: Messages, topic: &str) -> Outcome {
+async fn dry_run_report(mut messages: Messages, topic: &str) -> Outcome {
     let (mut count, mut bytes) = (0u64, 0);
     while let Some(read) = messages.recv().await {
         let (message, _) = read?;
@@ -341,17 +344,18 @@ async fn count(mut messages: Messages, topic: &str) -> Outcome {
     Ok(Report::new(json!({ "dryRun": true, "messages": count, "bytes": bytes })).line(line))
 }
 
-/// Sends whatever has been read without waiting for more. What was read before a signal or a wrong line is still sent.
+/// Sends messages as soon as they are read, without waiting for a full chunk. Messages read before a signal or an
+/// invalid line are still sent.
 async fn send_all(
     input: Input,
-    mut import: Importer<'_>,
+    mut importer: Importer<'_>,
     bar: &ProgressBar,
 ) -> Result<SendSummary, Failure> {
     let shutdown = Shutdown::new();
     shutdown
         .on_signals()
         .map_err(|error| Failure::io("cannot listen for signals", error))?;
-    let mut messages = input.read();
+    let mut messages = input.spawn_reader();
     let mut summary = SendSummary::default();
     loop {
         let mut read = Vec::new();
@@ -359,9 +363,9 @@ async fn send_all(
             biased;
             _ = shutdown.requested(), if !messages.is_closed() => {
                 messages.close();
-                summary.stop = Some(Failure::Declined(INTERRUPTED.to_owned()));
+                summary.stop_reason = Some(Failure::Declined(INTERRUPTED.to_owned()));
             }
-            count = messages.recv_many(&mut read, CHUNK) => if count == 0 {
+            count = messages.recv_many(&mut read, MAX_CHUNK_MESSAGES) => if count == 0 {
                 return Ok(summary);
             }
         }
@@ -369,15 +373,15 @@ async fn send_all(
         for message in read {
             match message {
                 Ok(message) => chunk.push(message),
-                Err(failure) => summary.stop = Some(failure),
+                Err(failure) => summary.stop_reason = Some(failure),
             }
         }
         let had_failed = summary.failed > 0;
-        for outcome in import.send(chunk).await? {
+        for outcome in importer.send(chunk).await? {
             summary.record(outcome);
         }
         bar.set_position(summary.sent);
-        // The report of a pipe may be hours away.
+        // Warn of the first failure now: with a pipe as input, the final report may be hours away.
         if let Some(error) = &summary.last_error
             && !had_failed
             && !messages.is_closed()
@@ -397,7 +401,7 @@ struct SendSummary {
     recall_handles: Vec<String>,
     last_error: Option<Error>,
     /// Why the input was not read to its end.
-    stop: Option<Failure>,
+    stop_reason: Option<Failure>,
 }
 
 impl SendSummary {
@@ -426,7 +430,7 @@ impl SendSummary {
         let (sent, ms) = (self.sent, elapsed.as_millis() as u64);
         if sent == 0
             && let Some(failure) = self
-                .stop
+                .stop_reason
                 .take()
                 .or(self.last_error.take().map(Failure::from))
         {
@@ -465,7 +469,7 @@ impl SendSummary {
                     .map(|error| format!("{failed} not sent, the last: {error}")),
             )
             .missing(
-                self.stop
+                self.stop_reason
                     .map(|failure| format!("stopped there: {}", failure.describe())),
             ))
     }

@@ -1,4 +1,5 @@
-//! Reads the messages of `send` on a thread of its own, so that a pipe which stays open holds none of them up.
+//! Reads the input of `mqadmin send` and turns it into messages. Reading has its own thread, so that waiting on an open
+//! pipe does not delay the messages already read.
 
 use std::iter;
 use std::path::Path;
@@ -17,15 +18,15 @@ use crate::operations::sending::labelled;
 use crate::options::times::{self, Moment};
 use crate::options::values::{OrEmpty, WrongValue, check_range, within};
 
-/// Most messages that are read ahead, and that are sent at the same time.
-pub(super) const CHUNK: usize = 256;
-/// Largest message read from a file as a whole, bytes.
+/// Maximum number of messages that are read ahead, and that are sent as one chunk.
+pub(super) const MAX_CHUNK_MESSAGES: usize = 256;
+/// Maximum number of bytes read when a whole file is one message.
 const MAX_BODY: u64 = 64 << 20;
 
 type NumberedLine = Result<(u64, Vec<u8>), Failure>;
-type Read = Result<(Message, MessageOrigin), Failure>;
-/// A failure is the last item.
-pub(super) type Messages = mpsc::Receiver<Read>;
+type ReadResult = Result<(Message, MessageOrigin), Failure>;
+/// The messages that the reader thread produces. An error, if any, is the last item.
+pub(super) type Messages = mpsc::Receiver<ReadResult>;
 
 /// What one message of a file is.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -36,11 +37,11 @@ pub(super) enum Framing {
 }
 
 pub(super) enum Source {
-    /// The bodies take turns until `count` messages are sent.
-    Words { bodies: Vec<String>, count: usize },
+    /// Bodies from the command line, repeated in a cycle until `count` messages are sent.
+    Arguments { bodies: Vec<String>, count: usize },
     File {
         path: String,
-        /// `None`: lines, unless that would cut a JSON value apart.
+        /// `None`: one message per line, but fail at a JSON value that spans several lines.
         framing: Option<Framing>,
     },
 }
@@ -49,7 +50,7 @@ impl Source {
     /// The number of messages, unless reading them would use them up, as in a pipe.
     pub(super) fn count(&self) -> Option<usize> {
         match self {
-            Self::Words { count, .. } => Some(*count),
+            Self::Arguments { count, .. } => Some(*count),
             Self::File {
                 framing: Some(Framing::File),
                 ..
@@ -66,7 +67,7 @@ pub(super) enum Delay {
     Time(Duration),
 }
 
-fn delay(text: &str) -> Result<Delay, WrongValue> {
+fn parse_delay(text: &str) -> Result<Delay, WrongValue> {
     match text.trim().parse() {
         Ok(level) => check_range(level, &(1..=i32::MAX)).map(Delay::Level),
         Err(_) => times::duration(text)
@@ -88,7 +89,7 @@ pub(super) struct Envelope {
     #[arg(long = "property")]
     pub(super) properties: Vec<String>,
     /// As --after; a number without a unit is one of the broker's delay levels, usually 1 to 18
-    #[arg(long, value_parser = delay)]
+    #[arg(long, value_parser = parse_delay)]
     pub(super) delay: Option<Delay>,
     /// Delivers every message after this time: 90s, 2h, 300d
     #[arg(long, value_parser = times::duration)]
@@ -108,12 +109,12 @@ pub(super) struct Input {
     pub(super) topic: String,
     pub(super) source: Source,
     pub(super) envelope: Envelope,
-    /// Those of the envelope, parsed.
+    /// The properties of `envelope`, parsed into names and values.
     pub(super) properties: Vec<(String, String)>,
 }
 
 impl Input {
-    fn wrap(&self, message: Message) -> Message {
+    fn apply_envelope(&self, message: Message) -> Message {
         let envelope = &self.envelope;
         let [keys, tag] = [&envelope.key, &envelope.tags].map(|text| text.as_deref().unwrap_or(""));
         let mut message = labelled(message, keys, tag);
@@ -131,8 +132,8 @@ impl Input {
         }
     }
 
-    pub(super) fn read(self) -> Messages {
-        let (sender, messages) = mpsc::channel(CHUNK);
+    pub(super) fn spawn_reader(self) -> Messages {
+        let (sender, messages) = mpsc::channel(MAX_CHUNK_MESSAGES);
         std::thread::spawn(move || {
             if let Err(failure) = self.read_into(&sender) {
                 let _ = sender.blocking_send(Err(failure));
@@ -141,16 +142,16 @@ impl Input {
         messages
     }
 
-    fn read_into(&self, sender: &mpsc::Sender<Read>) -> Result<(), Failure> {
+    fn read_into(&self, sender: &mpsc::Sender<ReadResult>) -> Result<(), Failure> {
         let mut messages = self.open()?.fuse();
-        while let Some((message, original)) = messages.next().transpose()? {
+        while let Some((message, origin)) = messages.next().transpose()? {
             if self.envelope.dedup_id.is_some() && messages.next().transpose()?.is_some() {
                 return Err(Failure::Usage(format!(
                     "--dedup-id is for one message, as all others would be its repeats: with --each json, give each the property {DEDUP_ID}"
                 )));
             }
             if sender
-                .blocking_send(Ok((self.wrap(message), original)))
+                .blocking_send(Ok((self.apply_envelope(message), origin)))
                 .is_err()
             {
                 break;
@@ -159,11 +160,11 @@ impl Input {
         Ok(())
     }
 
-    fn open(&self) -> Result<Box<dyn Iterator<Item = Read> + '_>, Failure> {
+    fn open(&self) -> Result<Box<dyn Iterator<Item = ReadResult> + '_>, Failure> {
         let topic = &self.topic;
         let plain = move |body: Vec<u8>| Ok((Message::new(topic, body), MessageOrigin::default()));
         Ok(match &self.source {
-            Source::Words { bodies, count } => Box::new(
+            Source::Arguments { bodies, count } => Box::new(
                 bodies
                     .iter()
                     .cycle()
@@ -183,17 +184,17 @@ impl Input {
             Source::File {
                 path,
                 framing: Some(Framing::Json),
-            } => Box::new(lines_of(path)?.map(move |line| -> Read {
+            } => Box::new(lines_of(path)?.map(move |line| -> ReadResult {
                 let (number, line) = line?;
-                let described = MessageSpec::parse_json(&line)
+                let spec = MessageSpec::parse_json(&line)
                     .map_err(|why| Failure::Usage(format!("line {number}: {why}")))?;
-                let original = described.origin.clone();
-                Ok((described.into_message(topic), original))
+                let origin = spec.origin.clone();
+                Ok((spec.into_message(topic), origin))
             })),
             Source::File {
                 path,
                 framing: None,
-            } => Box::new(refuse_cut_json(lines_of(path)?).map(move |line| plain(line?.1))),
+            } => Box::new(refuse_multiline_json(lines_of(path)?).map(move |line| plain(line?.1))),
         })
     }
 }
@@ -203,8 +204,9 @@ fn lines_of(path: &str) -> Result<impl Iterator<Item = NumberedLine>, Failure> {
     Ok(iter::from_fn(move || lines.next().transpose()))
 }
 
-/// Fails at a line that opens a JSON object or array which the next line continues. No other line waits for the next one.
-fn refuse_cut_json(
+/// Fails at a line that opens a JSON object or array which the next line continues. Only a line with unfinished JSON
+/// waits for the next one; all others pass at once.
+fn refuse_multiline_json(
     lines: impl Iterator<Item = NumberedLine>,
 ) -> impl Iterator<Item = NumberedLine> {
     let json_error = |text: &[u8]| serde_json::from_slice::<IgnoredAny>(text).err();

@@ -1,4 +1,4 @@
-//! The figures of `topic produce --count`.
+//! Collects the throughput and latency percentiles that `mqadmin topic produce --count` reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const BUCKET_MICROS: u128 = 10;
 /// Measures the sends that have succeeded.
 #[derive(Default)]
 pub(super) struct SendSpeed {
-    sends_by_micros: BTreeMap<u128, u64>,
+    /// Number of sends by latency in microseconds, rounded up to a bucket.
+    latency_histogram: BTreeMap<u128, u64>,
     count: u64,
     bytes: u64,
 }
@@ -22,14 +23,14 @@ pub(super) struct SendSpeed {
 impl SendSpeed {
     pub(super) fn record(&mut self, body_len: usize, latency: Duration) {
         let bucket = latency.as_micros().next_multiple_of(BUCKET_MICROS);
-        *self.sends_by_micros.entry(bucket).or_default() += 1;
+        *self.latency_histogram.entry(bucket).or_default() += 1;
         self.count += 1;
         self.bytes += body_len as u64;
     }
 
     fn percentile_ms(&self, percent: u64) -> f64 {
         let mut seen = 0;
-        let bucket = self.sends_by_micros.iter().find(|(_, sends)| {
+        let bucket = self.latency_histogram.iter().find(|(_, sends)| {
             seen += **sends;
             seen * 100 >= self.count * percent
         });

@@ -1,4 +1,5 @@
-//! Shows the messages of a topic as they arrive, filtered by tags, expressions or a WebAssembly module.
+//! `mqadmin tail`: long-polls all queues of a topic and prints messages as they arrive, filtered by tags, expressions
+//! or a WebAssembly module. It commits no offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,10 +22,10 @@ use crate::output::report::{Colour, Report, warn};
 use crate::queries::selection::{Content, Selection};
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
-/// How long a broker may hold a pull. One that hangs is noticed only after that time.
-const HOLD: Duration = Duration::from_secs(2);
+/// How long a broker may hold a pull. A hung broker is noticed only after this time.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed pull.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Limit of the number of queues.
 const MAX_QUEUES: usize = 4096;
 
@@ -53,11 +54,13 @@ struct TailArgs {
     max: Option<u64>,
 }
 
-/// Such as a syntax error in the expression. A broker that changes its role or stops names that kind of refusal.
-fn is_final(error: &Error) -> bool {
+/// Whether retrying cannot help, as with a syntax error in the expression. Temporary refusals, such as from a broker
+/// that changes its role or stops, have a refusal kind.
+fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }
 
+/// Long-polls a queue once. Returns the queue, the next offset, the messages, and the error if the pull failed.
 async fn pull(
     cx: &Context,
     queue: MessageQueue,
@@ -71,7 +74,7 @@ async fn pull(
             expression,
             offset,
             max: 32,
-            hold: HOLD,
+            hold: LONG_POLL_TIMEOUT,
             group: TOOLS_CONSUMER_GROUP,
         })
         .await;
@@ -85,8 +88,8 @@ async fn pull(
             (queue, next, pulled.messages, None)
         }
         Err(error) => {
-            if !is_final(&error) {
-                tokio::time::sleep(PAUSE).await;
+            if !is_permanent(&error) {
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             (queue, offset, Vec::new(), Some(error))
         }
@@ -95,7 +98,7 @@ async fn pull(
 
 async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let topic = &args.topic;
-    let most = args.max;
+    let max_messages = args.max;
     let selection = Selection::new(&Period::default(), &args.content)?;
     let expression = selection.expression();
     let mut filter = match args.wasm.as_deref() {
@@ -122,25 +125,25 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let ends = cx
         .all(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
-    let (mut batch, mut back) = (Vec::new(), args.last);
+    let (mut batch, mut rewind) = (Vec::new(), args.last);
     if dialect::is_plain() && args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
         for missing in &found.missing {
             warn(&format!("mqadmin tail: {missing}"));
         }
-        (batch, back) = (found.matches, 0);
+        (batch, rewind) = (found.matches, 0);
         batch.reverse();
     }
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
-        let from = (end? - back).max(0);
-        // The pull brings what has arrived during the search.
+        let from = (end? - rewind).max(0);
+        // Drop the messages that arrived during the search: the first pull returns them too.
         batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
         pulls.push(pull(cx, queue.clone(), from, expression));
     }
-    let mut shown = 0;
+    let mut printed = 0;
     let mut failing: BTreeMap<MessageQueue, String> = BTreeMap::new();
-    if most == Some(0) {
+    if max_messages == Some(0) {
         return Ok(Report::shown());
     }
     loop {
@@ -166,8 +169,8 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                 report.line(line)
             };
             cx.show(&report)?;
-            shown += 1;
-            if most.is_some_and(|most| shown >= most) {
+            printed += 1;
+            if max_messages.is_some_and(|max_messages| printed >= max_messages) {
                 return Ok(Report::shown());
             }
         }
@@ -175,7 +178,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             return Ok(Report::shown());
         };
         match failed {
-            Some(error) if is_final(&error) => return Err(error.into()),
+            Some(error) if is_permanent(&error) => return Err(error.into()),
             Some(error) => {
                 let text = error.to_string();
                 if failing.insert(queue.clone(), text.clone()).is_none() {

@@ -1,4 +1,4 @@
-//! Timed messages: lists those that wait, and recalls them.
+//! `timerList` and `timerRecall`: list and cancel timed messages, which a broker holds back until their delivery time.
 
 use clap::Args;
 use minimq_protocol::body::WaitingMessage;
@@ -13,10 +13,10 @@ use crate::output::text;
 use crate::queries::timers::waiting;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// The most messages that are listed.
-const MOST_LISTED: usize = 100_000;
-/// The most messages that one recall by key takes. A broker finds little more by one key.
-const MOST_RECALLED: usize = 1000;
+/// Upper limit of `--max`.
+const MAX_LISTED: usize = 100_000;
+/// Maximum number of messages that one command recalls by key. A broker's lookup by key finds few more than this.
+const MAX_RECALLED: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -44,7 +44,7 @@ pub(crate) struct TimerListArgs {
     #[arg(short, long)]
     key: Option<String>,
     /// Most messages
-    #[arg(long, default_value = "100", value_parser = within::<usize>(1..=MOST_LISTED))]
+    #[arg(long, default_value = "100", value_parser = within::<usize>(1..=MAX_LISTED))]
     max: usize,
 }
 
@@ -62,20 +62,29 @@ pub(crate) struct TimerRecallArgs {
 }
 
 const COLUMNS: &[Column<WaitingMessage>] = &[
-    ("#Due", "due", |one| {
-        shown(one.due_timestamp, text::time(one.due_timestamp))
+    ("#Due", "due", |message| {
+        shown(message.due_timestamp, text::time(message.due_timestamp))
     }),
-    ("#Broker", "broker", |one| same(one.broker_name.as_str())),
-    ("#QID", "queueId", |one| same(one.queue_id)),
-    ("#Message ID", "id", |one| same(one.id.as_str())),
-    ("#OffsetID", "offsetId", |one| same(one.offset_id.as_str())),
-    ("#Tags", "tags", |one| same(one.tags.as_str())),
-    ("#Keys", "keys", |one| {
-        shown(Vec::from_iter(one.keys.split_whitespace()), &one.keys)
+    ("#Broker", "broker", |message| {
+        same(message.broker_name.as_str())
     }),
-    ("", "born", |one| same(one.born_timestamp)),
-    ("", "bodyLength", |one| same(one.body_length)),
-    ("", "recallHandle", |one| same(one.recall_handle.as_deref())),
+    ("#QID", "queueId", |message| same(message.queue_id)),
+    ("#Message ID", "id", |message| same(message.id.as_str())),
+    ("#OffsetID", "offsetId", |message| {
+        same(message.offset_id.as_str())
+    }),
+    ("#Tags", "tags", |message| same(message.tags.as_str())),
+    ("#Keys", "keys", |message| {
+        shown(
+            Vec::from_iter(message.keys.split_whitespace()),
+            &message.keys,
+        )
+    }),
+    ("", "born", |message| same(message.born_timestamp)),
+    ("", "bodyLength", |message| same(message.body_length)),
+    ("", "recallHandle", |message| {
+        same(message.recall_handle.as_deref())
+    }),
 ];
 
 pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
@@ -92,7 +101,7 @@ pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
 }
 
 pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
-    let mut asked = None;
+    let mut searched_brokers_hint = None;
     let (handles, mut missing) = match (
         args.handle.as_deref(),
         args.topic.as_deref(),
@@ -101,11 +110,12 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {
             cx.expect_sets_of(topic).await?;
-            let (messages, mut missing) = waiting(cx, topic, Some(key), MOST_RECALLED).await?;
-            // Name servers forget a broker that has been away for long, so only the user can tell whether one is missing.
+            let (messages, mut missing) = waiting(cx, topic, Some(key), MAX_RECALLED).await?;
+            // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
+            // tell whether one is missing.
             let route = cx.admin.topic_route(topic).await?;
             let names = Vec::from_iter(route.each_broker().map(|(name, _)| name)).join(", ");
-            let hint = &*asked.insert(format!(
+            let hint = &*searched_brokers_hint.insert(format!(
                 "Looked at {names}. If the topic has a broker that is away, repeat this when it is back."
             ));
             if messages.is_empty() && missing.is_empty() {
@@ -114,7 +124,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
                 )));
             }
             missing.extend(
-                (messages.len() == MOST_RECALLED).then(|| {
+                (messages.len() == MAX_RECALLED).then(|| {
                     "more messages may wait with this key: run the command again".to_owned()
                 }),
             );
@@ -151,6 +161,6 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     missing.extend(failures.iter().map(Failure::describe));
     let lines = recalled.iter().map(|id| format!("{id} is recalled"));
     Ok(Report::new(json!({ "recalled": recalled }))
-        .lines(lines.chain(asked))
+        .lines(lines.chain(searched_brokers_hint))
         .missing(missing))
 }

@@ -1,5 +1,5 @@
-//! Runs a filter module in this process. The feature `filters` adds the compiler; without it, every module is refused
-//! with this reason.
+//! Compiles and runs a WebAssembly message filter inside mqadmin, for commands such as `filterTest` and `tail --wasm`.
+//! The Cargo feature `filters` adds the compiler; without it, compiling fails with an error that says so.
 
 use bytes::Bytes;
 use minimq_common::user_text;
@@ -8,18 +8,19 @@ use crate::failure::Failure;
 
 pub(super) use engine::LocalFilter;
 
-/// Limit of a module in bytes, higher than that of any filter server.
-const MAX_MODULE: u64 = 16 << 20;
+/// Maximum size of a module file. It is higher than the limit of any filter server.
+const MAX_MODULE_BYTES: u64 = 16 << 20;
 
 /// A line that a filter has logged.
 pub(crate) struct LogLine {
-    /// The message that the filter was looking at.
+    /// Identifies the message that the filter was evaluating.
     pub(super) message: String,
     pub(super) level: &'static str,
     pub(super) text: String,
 }
 
-/// What a filter is, and what its runs have shown so far. Only a module logs, and reads parameters.
+/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has neither log lines nor
+/// parameters.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
@@ -31,18 +32,19 @@ pub(crate) struct Summary {
 }
 
 pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
-    let read = |error| Failure::io(format!("cannot read {path}"), error);
-    let length = std::fs::metadata(path).map_err(read)?.len();
-    if length > MAX_MODULE {
+    let read_failure = |error| Failure::io(format!("cannot read {path}"), error);
+    let length = std::fs::metadata(path).map_err(read_failure)?.len();
+    if length > MAX_MODULE_BYTES {
         return Err(Failure::Usage(format!(
-            "{path} has {length} bytes, a module has at most {MAX_MODULE}"
+            "{path} has {length} bytes, a module has at most {MAX_MODULE_BYTES}"
         )));
     }
-    let module = std::fs::read(path).map_err(read)?;
+    let module = std::fs::read(path).map_err(read_failure)?;
     Ok(user_text::decode(&module).into_owned().into())
 }
 
-/// Refuses what is no filter, which a broker without a filter server cannot do. Filter servers compile it, and apply their own limits.
+/// Rejects a module that is not a valid filter, which a broker without a filter server cannot detect. Filter servers
+/// later compile the module and apply their own limits.
 #[cfg(feature = "filters")]
 pub(super) fn check_module(path: &str, module: &[u8]) -> Result<(), Failure> {
     minimq_filter_engine::internal::check(module)
@@ -120,7 +122,7 @@ mod engine {
             }
         }
 
-        /// The lines since the last call, which belong to `message`.
+        /// Takes the lines logged since the last call, and attributes them to `message`.
         pub(crate) fn take_log(&self, message: impl Fn() -> String) -> Vec<LogLine> {
             let lines = self.observer.take_lines().into_iter();
             Vec::from_iter(lines.map(|line| LogLine {
@@ -130,7 +132,7 @@ mod engine {
             }))
         }
 
-        /// Whether it keeps the message.
+        /// Runs the filter, and returns whether it keeps the message.
         pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,

@@ -1,4 +1,6 @@
-//! `topic resize`, and `broker drain`, `resume` and `retire`.
+//! The commands that move queues between broker sets (each a master and its slaves). `topic resize` changes a topic's
+//! queues or sets. `broker drain` sends a set's producers elsewhere, `broker resume` undoes that, and `broker retire`
+//! removes a drained set. "Remains" are the messages still left at a set, such as unread ones, timers and dead letters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +35,7 @@ pub(super) const DRAIN: CommandSpec = CommandSpec {
     about: "Move a set's producers to the other sets, and keep the order of messages",
     example: "broker drain broker-a",
     danger: Some("pauses the set's ordered topics, and keeps producers away from it"),
-    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Drain).await),
+    run: &Run::of(async |cx, args: &SetArgs| drain_or_resume(cx, args, Direction::Drain).await),
 };
 
 pub(super) const RESUME: CommandSpec = CommandSpec {
@@ -41,7 +43,7 @@ pub(super) const RESUME: CommandSpec = CommandSpec {
     about: "Let a drained set take messages again",
     example: "broker resume broker-a",
     danger: None,
-    run: &Run::of(async |cx, args: &SetArgs| turn(cx, args, Direction::Resume).await),
+    run: &Run::of(async |cx, args: &SetArgs| drain_or_resume(cx, args, Direction::Resume).await),
 };
 
 pub(super) const RETIRE: CommandSpec = CommandSpec {
@@ -75,7 +77,7 @@ struct SetArgs {
 }
 
 impl SetArgs {
-    async fn begin<'c>(&'c self, cx: &'c Context) -> Result<Session<'c>, Failure> {
+    async fn begin_session<'c>(&'c self, cx: &'c Context) -> Result<Session<'c>, Failure> {
         if self.scaling.without.contains(&self.set) {
             return Err(Failure::Usage(format!(
                 "--without is for other sets: if this one is lost for good, run `mqadmin broker retire {} --abandon all`",
@@ -93,11 +95,11 @@ struct RetireArgs {
     #[command(flatten)]
     target: SetArgs,
     /// Gives up these messages: all, or some of lag,retries,in-flight,delays,timers,transactions,dead-letters,archived
-    #[arg(long, value_parser = kinds)]
+    #[arg(long, value_parser = parse_remains_kinds)]
     abandon: Option<BTreeSet<RemainsKind>>,
 }
 
-fn kinds(text: &str) -> Result<BTreeSet<RemainsKind>, WrongValue> {
+fn parse_remains_kinds(text: &str) -> Result<BTreeSet<RemainsKind>, WrongValue> {
     if text == "all" {
         return Ok(RemainsKind::ALL.iter().copied().collect());
     }
@@ -124,8 +126,8 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
         .missing(unfinished))
 }
 
-async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
-    let session = args.begin(cx).await?;
+async fn drain_or_resume(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
+    let session = args.begin_session(cx).await?;
     let moves = drain::turn(&session, &args.set, direction).await?;
     let report = headline(cx, "set", &args.set, direction.state().as_str())
         .section("topics", moves_table(&moves));
@@ -140,7 +142,7 @@ async fn turn(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
 
 async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
     let set = &args.target.set;
-    let session = args.target.begin(cx).await?;
+    let session = args.target.begin_session(cx).await?;
     let abandoned = retire::retire(session, set, &args.abandon.clone().unwrap_or_default()).await?;
     let table = remains_table(&abandoned);
     let table = if abandoned.is_empty() {
@@ -151,12 +153,13 @@ async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
     Ok(headline(cx, "set", set, SetState::Retired.as_str()).section("abandoned", table))
 }
 
-/// Adds a set's state and what is left at its master, if its cluster has a catalog.
+/// The sections of `broker describe` with a set's state and the messages left at its master. Empty unless the set is in
+/// a catalog, the cluster-wide store of settings.
 pub(super) async fn describe_set(cx: &Context, master: &Place) -> Vec<(&'static str, Report)> {
-    let standing = cx.admin.catalog_standing(&master.addr).await;
-    let Some(entry) = standing
+    let membership = cx.admin.catalog_standing(&master.addr).await;
+    let Some(entry) = membership
         .ok()
-        .and_then(|mut standing| standing.sets.remove(&master.broker))
+        .and_then(|mut membership| membership.sets.remove(&master.broker))
     else {
         return Vec::new();
     };

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::print_messages::refuse_light_queues;
 use super::send_message::{receipt_json, status_name};
 use crate::commands::minimq::message_files::is_reserved;
-use crate::commands::shared::formats::{Charset, describe, message_json, value_of};
+use crate::commands::shared::formats::{Charset, describe, message_json, parse_json_or_null};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -356,7 +356,7 @@ async fn consume_directly(
         result.remark.as_deref().unwrap_or_default(),
         result.spent_time_mills
     );
-    let json = value_of(&result.to_json(minimq_protocol::json::Flavour::Standard));
+    let json = parse_json_or_null(&result.to_json(minimq_protocol::json::Flavour::Standard));
     Ok(Report::new(json).line(line))
 }
 

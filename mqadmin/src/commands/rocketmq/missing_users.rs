@@ -1,4 +1,5 @@
-//! Finds the users that a new master lacks. A slave lacks some if it is cut off from its master, or if either runs 0.1.3.
+//! Warns after `mqadmin electMaster` if the new master lacks users that another member of its broker set has. A slave
+//! can lack users if it was disconnected from its master, or if either of them runs release 0.1.3.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,34 +8,38 @@ use crate::connection::context::{Context, Place};
 use crate::failure::cause::is_denied;
 use crate::output::text;
 
-/// The old master may be dead, and must not hold the election up for longer.
+/// Timeout for reading a member's users. It is short because the old master may be dead, and must not delay the
+/// election.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Most users that a warning names.
-const MOST_NAMED: usize = 10;
+/// Maximum number of users that a warning names.
+const MAX_NAMED_USERS: usize = 10;
 
 /// The users of the members of a set. They are read before the election, because the old master restarts after it.
 #[derive(Default)]
 pub(super) struct UsersOfSet {
-    /// The master comes first.
+    /// The address and user names of each member, the master first.
     members: Vec<(String, BTreeSet<String>)>,
-    /// The members that refuse this account.
+    /// The addresses of the members that deny access to mqadmin's account.
     refusing: Vec<String>,
 }
 
 impl UsersOfSet {
     /// `broker` is the name of the set, or the address of a member. Members that do not answer, or have no users, are left out.
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
-        let places = cx.places(None).await.unwrap_or_default();
-        let member = places.iter().find(|place| place.addr == broker);
-        let name = member.map_or(broker, |place| &place.broker);
-        let members: Vec<&Place> = places.iter().filter(|place| place.broker == name).collect();
+        let registered = cx.places(None).await.unwrap_or_default();
+        let member = registered.iter().find(|address| address.addr == broker);
+        let name = member.map_or(broker, |address| &address.broker);
+        let members: Vec<&Place> = registered
+            .iter()
+            .filter(|address| address.broker == name)
+            .collect();
         let admin = cx.admin.clone().timeout(TIMEOUT);
         let answers = cx
-            .all(&members, |place| admin.users(&place.addr, None))
+            .all(&members, |address| admin.users(&address.addr, None))
             .await;
         let mut set = Self::default();
-        for (place, answer) in members.iter().zip(answers) {
-            let addr = place.addr.clone();
+        for (address, answer) in members.iter().zip(answers) {
+            let addr = address.addr.clone();
             match answer {
                 Ok(users) => {
                     let names = users.into_iter().map(|user| user.username);
@@ -64,8 +69,8 @@ impl UsersOfSet {
             return None;
         }
         let users = text::count(lacking.len(), "user");
-        if lacking.len() > MOST_NAMED {
-            lacking.truncate(MOST_NAMED);
+        if lacking.len() > MAX_NAMED_USERS {
+            lacking.truncate(MAX_NAMED_USERS);
             lacking.push("…");
         }
         Some(format!(

@@ -8,7 +8,7 @@ use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo, ReplicaIdentity,
 use serde_json::{Map, Value};
 
 use super::replica_tables::{self, time_left};
-use crate::commands::shared::formats::value_of;
+use crate::commands::shared::formats::parse_json_or_null;
 use crate::commands::shared::repeat::repeat;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
@@ -100,7 +100,7 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
             add_sync_state_set(report, name, set)
         }),
     };
-    let json = value_of(&answer.to_wire());
+    let json = parse_json_or_null(&answer.to_wire());
     Ok(report.with_json(json.get("replicasInfoTable").cloned().unwrap_or_default()))
 }
 
@@ -150,7 +150,7 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(info) => {
-                json.insert(addr.clone(), value_of(&info.to_wire()));
+                json.insert(addr.clone(), parse_json_or_null(&info.to_wire()));
                 states.push((addr.as_str(), info));
             }
             Err(error) if is_foreign(&error) => missing.push(format!(

@@ -1,4 +1,4 @@
-//! Sends single messages, as the stock tool does.
+//! `mqadmin sendMessage`: sends one message, with the options and output of Apache RocketMQ's command.
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -48,7 +48,7 @@ struct SendMessageArgs {
     msg_trace_enable: bool,
 }
 
-/// The name that the stock tool has for this status.
+/// RocketMQ's name for this status.
 pub(crate) fn status_name(status: SendStatus) -> &'static str {
     match status {
         SendStatus::Stored => "SEND_OK",

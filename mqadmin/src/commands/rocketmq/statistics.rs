@@ -1,4 +1,5 @@
-//! Statistics of brokers: the lag of groups, and the rates of topics and groups.
+//! `brokerConsumeStats` shows the lag of every group at one broker. `statsAll` shows how fast each topic is written,
+//! and how fast each group reads it.
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ struct StatsAllArgs {
 async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let timeout = args.timeout_millis.unwrap_or(50_000);
-    // This request gets three times the time limit of others.
+    // The client triples its timeout for this request, so divide by three.
     let admin = cx.admin.clone().timeout(Duration::from_millis(timeout) / 3);
     let stats = admin.broker_consume_stats(&addr, args.order).await?;
     let groups = stats.consume_stats_list.iter().flatten();
@@ -76,7 +77,7 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
         let tables = tables.iter().flat_map(|table| &table.offset_table);
         tables.map(move |(queue, offsets)| (group, queue, offsets))
     });
-    // Skip queues that were never consumed, because they have no time.
+    // Skip queues that were never consumed, which have no last timestamp.
     let queues: Vec<_> = queues
         .filter(|(_, _, offsets)| behind(offsets) >= args.level && offsets.last_timestamp > 0)
         .collect();
@@ -84,19 +85,21 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
         .columns(
             &queues,
             &[
-                ("#Topic", "topic", |(_, q, _)| same(&*q.topic)),
+                ("#Topic", "topic", |(_, queue, _)| same(&*queue.topic)),
                 ("#Group", "group", |(group, ..)| same(&***group)),
-                ("#Broker Name", "broker", |(_, q, _)| same(&*q.broker_name)),
-                ("#QID", "queueId", |(_, q, _)| same(q.queue_id)),
-                ("#Broker Offset", "brokerOffset", |(.., o)| {
-                    same(o.broker_offset)
+                ("#Broker Name", "broker", |(_, queue, _)| {
+                    same(&*queue.broker_name)
                 }),
-                ("#Consumer Offset", "consumerOffset", |(.., o)| {
-                    same(o.consumer_offset)
+                ("#QID", "queueId", |(_, queue, _)| same(queue.queue_id)),
+                ("#Broker Offset", "brokerOffset", |(.., offsets)| {
+                    same(offsets.broker_offset)
                 }),
-                ("#Diff", "diff", |(.., o)| same(behind(o))),
-                ("#LastTime", "lastTime", |(.., o)| {
-                    shown(o.last_timestamp, text::time(o.last_timestamp))
+                ("#Consumer Offset", "consumerOffset", |(.., offsets)| {
+                    same(offsets.consumer_offset)
+                }),
+                ("#Diff", "diff", |(.., offsets)| same(behind(offsets))),
+                ("#LastTime", "lastTime", |(.., offsets)| {
+                    shown(offsets.last_timestamp, text::time(offsets.last_timestamp))
                 }),
             ],
         )
@@ -106,13 +109,13 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
 }
 
 /// The statistics of a topic for one group.
-struct TopicInGroup {
+struct GroupTopicStats {
     group: String,
     diff: Option<i64>,
     out: Rate,
 }
 
-async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<TopicInGroup>), Error> {
+async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<GroupTopicStats>), Error> {
     let masters = masters_of(cx, topic).await?;
     let incoming = rate(cx, &masters, "TOPIC_PUT_NUMS", topic).await;
     let mut groups = Vec::new();
@@ -126,7 +129,7 @@ async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<TopicInG
             let offsets = stats.offset_table.values();
             offsets.map(behind).sum()
         });
-        groups.push(TopicInGroup { group, diff, out });
+        groups.push(GroupTopicStats { group, diff, out });
     }
     Ok((incoming, groups))
 }
@@ -151,51 +154,65 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     for (topic, answer) in topics.iter().zip(answers) {
         let (incoming, groups) = match answer {
             Ok(found) => found,
-            // The list contains names of clusters, which have no route.
+            // The list of topics includes names of clusters, which have no route.
             Err(Error::TopicNotFound { .. }) if args.topic.is_none() => continue,
             Err(error) => {
                 missing.push(format!("{topic}: {error}"));
                 continue;
             }
         };
-        let out: i64 = groups.iter().map(|one| one.out.day).sum();
+        let out: i64 = groups.iter().map(|group_stats| group_stats.out.day).sum();
         if args.active_topic && incoming.day + out == 0 {
             continue;
         }
         if groups.is_empty() {
             rows.push((topic, incoming, None));
         }
-        rows.extend(groups.into_iter().map(|one| (topic, incoming, Some(one))));
+        rows.extend(
+            groups
+                .into_iter()
+                .map(|group_stats| (topic, incoming, Some(group_stats))),
+        );
     }
-    order.sort(&mut rows, |(_, incoming, one)| {
-        let lag = one.as_ref().and_then(|one| one.diff);
+    order.sort(&mut rows, |(_, incoming, group_stats)| {
+        let lag = group_stats
+            .as_ref()
+            .and_then(|group_stats| group_stats.diff);
         (incoming.day, incoming.tps, lag.unwrap_or(0))
     });
     let report = Report::default().columns(
         &rows,
         &[
             ("#Topic", "topic", |(topic, ..)| same(topic.as_str())),
-            ("#Consumer Group", "group", |(.., one)| {
-                same(one.as_ref().map(|one| &*one.group))
+            ("#Consumer Group", "group", |(.., group_stats)| {
+                same(group_stats.as_ref().map(|group_stats| &*group_stats.group))
             }),
-            ("#Accumulation", "accumulation", |(.., one)| {
-                let diff = one.as_ref().map_or(Some(0), |one| one.diff);
+            ("#Accumulation", "accumulation", |(.., group_stats)| {
+                let diff = group_stats
+                    .as_ref()
+                    .map_or(Some(0), |group_stats| group_stats.diff);
                 shown(diff, diff.map_or("N/A".to_owned(), |diff| diff.to_string()))
             }),
             ("#InTPS", "inTps", |(_, incoming, _)| {
                 shown(incoming.tps, format!("{:.2}", incoming.tps))
             }),
-            ("#OutTPS", "outTps", |(.., one)| match one {
-                Some(one) => shown(one.out.tps, format!("{:.2}", one.out.tps)),
+            ("#OutTPS", "outTps", |(.., group_stats)| match group_stats {
+                Some(group_stats) => {
+                    shown(group_stats.out.tps, format!("{:.2}", group_stats.out.tps))
+                }
                 None => same(Value::Null),
             }),
             ("#InMsg24Hour", "inDay", |(_, incoming, _)| {
                 same(incoming.day)
             }),
-            ("#OutMsg24Hour", "outDay", |(.., one)| match one {
-                Some(one) => same(one.out.day),
-                None => shown(Value::Null, "NO_CONSUMER"),
-            }),
+            (
+                "#OutMsg24Hour",
+                "outDay",
+                |(.., group_stats)| match group_stats {
+                    Some(group_stats) => same(group_stats.out.day),
+                    None => shown(Value::Null, "NO_CONSUMER"),
+                },
+            ),
         ],
     );
     Ok(report.missing(missing))

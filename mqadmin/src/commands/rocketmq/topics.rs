@@ -1,4 +1,5 @@
-//! Creates, changes, deletes and shows topics.
+//! The RocketMQ commands that create, change, delete and show topics. If the cluster has a catalog (a cluster-wide
+//! store of settings), changes go through it; otherwise they go to each master.
 
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
@@ -79,7 +80,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Set, show or delete the fixed list of queues of an ordered topic",
         example: "updateOrderConf -t Orders -m put -v broker-a:4",
         danger: None,
-        run: &Run::of(order),
+        run: &Run::of(update_order_config),
     },
 ];
 
@@ -225,7 +226,7 @@ async fn delete(cx: &Context, args: &DeleteTopicArgs) -> Outcome {
 }
 
 pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
-    let mut places = match &done.whole_cluster {
+    let mut locations = match &done.whole_cluster {
         Some(cluster) => vec![format!("cluster [{cluster}]")],
         None => done
             .brokers
@@ -233,15 +234,15 @@ pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
             .map(|addr| format!("broker [{addr}]"))
             .collect(),
     };
-    places.extend(done.at_name_servers.then(|| "NameServer".to_owned()));
-    places
+    locations.extend(done.at_name_servers.then(|| "NameServer".to_owned()));
+    locations
         .iter()
-        .map(|place| format!("delete topic [{}] from {place} success.", done.topic))
+        .map(|location| format!("delete topic [{}] from {location} success.", done.topic))
         .collect()
 }
 
 async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome {
-    let (name, wanted) = (&args.topic, args.perm);
+    let (name, new_perm) = (&args.topic, args.perm);
     if let Some(before) = PlacedTopic::read(cx, &args.target, name).await? {
         return update_permission_in_catalog(cx, args, &before).await;
     }
@@ -249,7 +250,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     let brokers = args.target.masters(cx).await?;
     let update = TopicUpdate {
         name,
-        perm: Some(wanted),
+        perm: Some(new_perm),
         patch: true,
         ..TopicUpdate::default()
     };
@@ -260,25 +261,25 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
                 return Ok(None);
             };
             let before = topic.perm;
-            let now = TopicConfig {
-                perm: wanted,
+            let updated = TopicConfig {
+                perm: new_perm,
                 ..topic
             };
-            if before != wanted {
-                cx.admin.create_topic(addr, &now).await?;
+            if before != new_perm {
+                cx.admin.create_topic(addr, &updated).await?;
             }
-            Ok::<_, Error>(Some((before, now)))
+            Ok::<_, Error>(Some((before, updated)))
         })
         .await?;
     let (mut changed, mut last) = (Vec::new(), None);
     for (addr, outcome) in done {
-        let Some((before, now)) = outcome else {
+        let Some((before, updated)) = outcome else {
             missing.push(format!("topic {name} is not at {addr}"));
             continue;
         };
         changed.push((addr, before));
-        if before != wanted && args.target.broker.is_some() {
-            last = Some(format!("{}.", describe(&now, None)));
+        if before != new_perm && args.target.broker.is_some() {
+            last = Some(format!("{}.", describe(&updated, None)));
         }
     }
     if changed.is_empty() {
@@ -296,10 +297,10 @@ async fn update_permission_in_catalog(
     args: &UpdateTopicPermArgs,
     before: &PlacedTopic,
 ) -> Outcome {
-    let (name, wanted) = (&args.topic, args.perm);
+    let (name, new_perm) = (&args.topic, args.perm);
     let update = TopicUpdate {
         name,
-        perm: Some(wanted),
+        perm: Some(new_perm),
         patch: true,
         only_existing: true,
         ..TopicUpdate::default()
@@ -315,14 +316,16 @@ async fn update_permission_in_catalog(
 
 /// `changed` has the address of each broker, and the permission that it had.
 fn permission_report(args: &UpdateTopicPermArgs, changed: &[(&str, i32)]) -> Report {
-    let now = args.perm;
+    let new_perm = args.perm;
     let json = changed
         .iter()
-        .map(|(addr, before)| json!({ "broker": addr, "before": before, "now": now }));
-    let lines = changed.iter().map(|(addr, before)| match *before == now {
-        true => "new perm equals to the old one!".to_owned(),
-        false => format!("update topic perm from {before} to {now} in {addr} success."),
-    });
+        .map(|(addr, before)| json!({ "broker": addr, "before": before, "now": new_perm }));
+    let lines = changed
+        .iter()
+        .map(|(addr, before)| match *before == new_perm {
+            true => "new perm equals to the old one!".to_owned(),
+            false => format!("update topic perm from {before} to {new_perm} in {addr} success."),
+        });
     Report::new(json!({ "topic": args.topic, "changed": Vec::from_iter(json) })).lines(lines)
 }
 
@@ -423,24 +426,24 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
     let all = args.all || !cx.is_on_terminal();
-    let places = if all {
+    let brokers = if all {
         Vec::new()
     } else {
         cx.places(None).await?
     };
-    let shown = |topic: &String| all || is_of_users(topic, &places);
+    let is_listed = |topic: &String| all || is_of_users(topic, &brokers);
     if let Some(order) = args.sort {
         if args.cluster_model {
             return Err(Failure::Usage("give either --sort or -c".to_owned()));
         }
-        topics.retain(shown);
+        topics.retain(is_listed);
         return list_topics(cx, &topics, order).await;
     }
     if !args.cluster_model {
         if all {
             return Ok(Report::new(json!(topics)).lines(topics));
         }
-        topics.retain(shown);
+        topics.retain(is_listed);
         let hint = topics.is_empty().then(|| {
             "There are only topics that brokers make for themselves; --all shows them.".to_owned()
         });
@@ -458,7 +461,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     for (topic, answer) in topics.iter().zip(answers) {
         let (clusters, groups) = match answer {
             Ok(found) => found,
-            // The list contains names of clusters, which have no route.
+            // The list of topics includes names of clusters, which have no route.
             Err(Error::TopicNotFound { .. }) => continue,
             Err(error) => {
                 missing.push(format!("{topic}: {error}"));
@@ -471,7 +474,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         });
         for cluster in &clusters {
             json.push(json!({ "cluster": cluster, "topic": topic, "groups": groups }));
-            if !shown(topic) {
+            if !is_listed(topic) {
                 continue;
             }
             let mut groups = groups.clone();
@@ -504,7 +507,7 @@ enum Method {
     Delete,
 }
 
-async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
+async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
     let topic = &args.topic;
     refuse_without(
         args.order_conf.is_some() && args.method != Method::Put,

@@ -56,10 +56,10 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
             "storeHost": send.store_host, "time": send.time, "costMs": send.cost_ms, "success": send.success,
         })
     });
-    let consumptions = trace.consumptions.iter().map(|one| {
+    let consumptions = trace.consumptions.iter().map(|consumption| {
         json!({
-            "group": one.group, "clientHost": one.client_host, "time": one.time,
-            "costMs": (one.cost_ms >= 0).then_some(one.cost_ms), "success": one.success, "retries": one.retries,
+            "group": consumption.group, "clientHost": consumption.client_host, "time": consumption.time,
+            "costMs": (consumption.cost_ms >= 0).then_some(consumption.cost_ms), "success": consumption.success, "retries": consumption.retries,
         })
     });
     let json = json!({
@@ -89,20 +89,22 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
     groups.sort_unstable();
     groups.dedup();
     for group in groups {
-        let own = trace.consumptions.iter().filter(|c| c.group == group);
+        let of_group = trace.consumptions.iter().filter(|c| c.group == group);
         report = report
             .text_columns(
-                own,
+                of_group,
                 &[
                     ("#Type", |_| same("Sub")),
-                    ("#ConsumerGroup", |one| same(&*one.group)),
-                    ("#ClientHost", |one| same(&*one.client_host)),
-                    ("#ConsumerTime", |one| same(text::time_or_na(one.time))),
-                    ("#CostTimes", |one| match one.cost_ms {
+                    ("#ConsumerGroup", |consumption| same(&*consumption.group)),
+                    ("#ClientHost", |consumption| same(&*consumption.client_host)),
+                    ("#ConsumerTime", |consumption| {
+                        same(text::time_or_na(consumption.time))
+                    }),
+                    ("#CostTimes", |consumption| match consumption.cost_ms {
                         ..0 => same("N/A"),
                         ms => same(format!("{ms}ms")),
                     }),
-                    ("#Status", |one| same(outcome(one.success))),
+                    ("#Status", |consumption| same(outcome(consumption.success))),
                 ],
             )
             .line("");

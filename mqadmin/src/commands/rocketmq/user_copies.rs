@@ -1,4 +1,5 @@
-//! `copyUser` and `copyAcl`. A broker writes all its users for each request, so a copy is one request.
+//! `copyUser` and `copyAcl`: copy users or their policies from one broker to another. A broker rewrites all its users
+//! for each request, so the items are sent as one batch where possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,10 +18,10 @@ use crate::options::values::List;
 use crate::output::report::Report;
 use crate::syntax::command::Outcome;
 
-/// The master and then its slaves write all users before the answer comes.
+/// Timeout for a batch. The master and then its slaves write all users before the answer comes.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The reasons, by the name of the user or subject.
+/// Why the target broker refused an item, by the name of the user or subject.
 type Refusals = BTreeMap<String, String>;
 
 /// The two brokers of a copy.
@@ -40,41 +41,42 @@ pub(super) async fn copy_users(
     only: Option<&List>,
 ) -> Outcome {
     let (from, to) = source_and_target(cx, direction).await?;
-    let mut copy = Batch {
-        code: request::COPY_USERS,
+    let mut batch = Batch {
+        request_code: request::COPY_USERS,
         items: cx.admin.users_with_passwords(&from).await?,
         name_of: |user| &user.username,
     };
-    copy.keep_listed(only, &direction.from)?;
+    batch.keep_listed(only, &direction.from)?;
     let existing = cx.admin.users(&to, None).await?.into_iter();
     let existing: BTreeSet<String> = existing.map(|user| user.username).collect();
-    let refusals = copy.send(cx, &to, async |user| {
+    let refusals = batch.send(cx, &to, async |user| {
         if existing.contains(&user.username) {
             cx.admin.update_user(&to, user).await
         } else {
             cx.admin.create_user(&to, user).await
         }
     });
-    Ok(copy.report("user", &from, &to, &refusals.await?))
+    Ok(batch.report("user", &from, &to, &refusals.await?))
 }
 
 pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<&List>) -> Outcome {
     let (from, to) = source_and_target(cx, direction).await?;
-    let mut copy = Batch {
-        code: request::COPY_ACLS,
+    let mut batch = Batch {
+        request_code: request::COPY_ACLS,
         items: cx.admin.acls(&from, None, None).await?,
         name_of: |acl| &acl.subject,
     };
-    copy.keep_listed(only, &direction.from)?;
+    batch.keep_listed(only, &direction.from)?;
     let before = cx.admin.acls(&to, None, None).await;
-    let refusals = copy
+    let refusals = batch
         .send(cx, &to, async |acl| cx.admin.update_acl(&to, acl).await)
         .await?;
-    copy.items
+    batch
+        .items
         .retain(|acl| !refusals.contains_key(&acl.subject));
-    Ok(copy
+    Ok(batch
         .report("acl", &from, &to, &refusals)
-        .with_warnings(replaced_entries(before, &copy.items)))
+        .with_warnings(replaced_entries(before, &batch.items)))
 }
 
 /// The addresses of the two brokers of a copy.
@@ -94,7 +96,7 @@ async fn source_and_target(
 
 /// The users or policies that are copied.
 struct Batch<T> {
-    code: i32,
+    request_code: i32,
     items: Vec<T>,
     name_of: fn(&T) -> &String,
 }
@@ -116,7 +118,8 @@ impl<T: ToJson> Batch<T> {
         }
     }
 
-    /// `send_one` is for a dry run, and for a broker that knows no batches.
+    /// Sends the items as one batch. Falls back to `send_one` for each item in a dry run, or if the broker does not
+    /// support batches.
     async fn send(
         &self,
         cx: &Context,
@@ -124,7 +127,7 @@ impl<T: ToJson> Batch<T> {
         send_one: impl AsyncFn(&T) -> Result<(), Error>,
     ) -> Result<Refusals, Failure> {
         if !cx.dry_run
-            && let Some(refusals) = self.send_whole(cx, to).await?
+            && let Some(refusals) = self.send_batch(cx, to).await?
         {
             return Ok(refusals);
         }
@@ -140,11 +143,12 @@ impl<T: ToJson> Batch<T> {
         Ok(refusals)
     }
 
-    async fn send_whole(&self, cx: &Context, to: &str) -> Result<Option<Refusals>, Failure> {
+    /// Returns `None` if the broker does not support batches.
+    async fn send_batch(&self, cx: &Context, to: &str) -> Result<Option<Refusals>, Failure> {
         let admin = cx.slow_admin(COPY_TIMEOUT);
         let body = json::encode(&self.items, Flavour::Fastjson);
         let answer = admin
-            .raw(to, Command::request(self.code).with_body(body))
+            .raw(to, Command::request(self.request_code).with_body(body))
             .await?;
         match answer.code {
             response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),

@@ -1,4 +1,4 @@
-//! The users of ACL 2.0, with the commands and options of the stock tool of 5.5.
+//! The commands for the users of RocketMQ 5's access control (ACL 2.0). Names and options match RocketMQ 5.5's mqadmin.
 
 use clap::Args;
 use minimq_client::Error;
@@ -144,12 +144,12 @@ struct CopyUserArgs {
     usernames: Option<List>,
 }
 
-/// Makes a change at the chosen masters and slaves, and names those that miss it. Slaves of earlier releases and of RocketMQ do
-/// not get it from their master.
+/// Applies a change at the targeted masters and slaves, and reports those that miss it. Slaves are included because
+/// those of earlier releases and of RocketMQ do not get users from their master.
 pub(crate) async fn change_everywhere(
     cx: &Context,
     target: &Target,
-    what: &str,
+    operation: &str,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
     let Applied {
@@ -163,7 +163,7 @@ pub(crate) async fn change_everywhere(
         change,
     )
     .await?;
-    let lines = addrs.iter().map(|addr| dialect::success(what, addr));
+    let lines = addrs.iter().map(|addr| dialect::success(operation, addr));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
         .missing(missing)
@@ -183,8 +183,8 @@ async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     absent.into_iter().flatten().map(warning).collect()
 }
 
-/// Fails if each chosen broker says that it lacks what is to be deleted. As in RocketMQ, brokers answer such a deletion with success,
-/// so a misspelt name would seem to withdraw a right.
+/// Fails if every targeted broker says that the thing to delete does not exist. As in RocketMQ, brokers answer such a
+/// deletion with success, so a misspelt name would seem to revoke a right.
 pub(crate) async fn check_exists(
     cx: &Context,
     target: &Target,
@@ -193,10 +193,10 @@ pub(crate) async fn check_exists(
 ) -> Result<(), Failure> {
     let brokers = target.keepers(cx, Needs::AnyMember).await?;
     for addr in &brokers {
-        // An account may have the right to delete without the right to look.
+        // Errors do not block the deletion: an account may be allowed to delete but not to read.
         match exists(addr).await {
             Ok(false) => {}
-            // No later request of a dry run would meet this refusal.
+            // A dry run sends no deletion that would be refused in the same way, so report the refusal here.
             Err(error @ Error::Refused { .. }) if cx.dry_run && !is_denied(&error) => {
                 return Err(error.into());
             }

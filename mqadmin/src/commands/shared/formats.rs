@@ -1,4 +1,5 @@
-//! Formats for messages and tables that several families use.
+//! Output formats that several commands share: a message as JSON, as labelled fields or as one line, and its body in a
+//! chosen character set.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,10 +24,10 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
     )
 }
 
-/// As [`message_json`], for a record with its unpacked body.
+/// As [`message_json`], for a record with its decompressed body.
 pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
     let body = String::from_utf8_lossy(plain_body);
-    // Include the original bytes, so that `send` can create the same message again.
+    // If the body is not UTF-8, include its bytes too, so that `send` can create the same message again.
     let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(plain_body));
     let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
     let offset_id = record.message_id().to_string();
@@ -47,7 +48,7 @@ pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8])
     json
 }
 
-/// Describes a message with the labels of the stock tool. Shows the body, which the stock tool writes to a file.
+/// Describes a message with the labels of Apache RocketMQ's mqadmin. Prints the body, which that tool writes to a file.
 pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Report {
     let properties: Vec<String> = message
         .properties()
@@ -83,12 +84,12 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
 }
 
 /// Describes a message on one line, for the printing commands.
-pub(crate) fn message_line(message: &Delivery, body: bool) -> String {
-    Charset::Utf8.line(message, body)
+pub(crate) fn message_line(message: &Delivery, with_body: bool) -> String {
+    Charset::Utf8.line(message, with_body)
 }
 
-/// The JSON form of a body of the protocol.
-pub(crate) fn value_of(bytes: &[u8]) -> Value {
+/// Parses bytes as JSON. Returns `null` if they are invalid.
+pub(crate) fn parse_json_or_null(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_default()
 }
 
@@ -130,20 +131,20 @@ impl Charset {
     }
 
     /// As [`message_line`], with the body in this character set.
-    pub(crate) fn line(self, message: &Delivery, body: bool) -> String {
-        self.line_at(&message.queue().broker_name, message, body)
+    pub(crate) fn line(self, message: &Delivery, with_body: bool) -> String {
+        self.line_at(&message.queue().broker_name, message, with_body)
     }
 
     /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
-    pub(crate) fn line_at(self, broker: &str, message: &Delivery, body: bool) -> String {
-        if body && dialect::is_plain() {
-            self.plain_line(broker, message)
+    pub(crate) fn line_at(self, broker: &str, message: &Delivery, with_body: bool) -> String {
+        if with_body && dialect::is_plain() {
+            self.terminal_line(broker, message)
         } else {
-            self.stock_line(broker, message, body)
+            self.rocketmq_style_line(broker, message, with_body)
         }
     }
 
-    fn plain_line(self, broker: &str, message: &Delivery) -> String {
+    fn terminal_line(self, broker: &str, message: &Delivery) -> String {
         let mut facts = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
         facts.extend(message.keys().map(|key| format!("key {key}")));
         facts.extend([
@@ -158,14 +159,19 @@ impl Charset {
         format!("{}  [{}]", self.decode(message.body()), facts.join(", "))
     }
 
-    pub(crate) fn stock_line(self, broker: &str, message: &Delivery, body: bool) -> String {
-        let shown = if body {
+    pub(crate) fn rocketmq_style_line(
+        self,
+        broker: &str,
+        message: &Delivery,
+        with_body: bool,
+    ) -> String {
+        let printed_body = if with_body {
             self.decode(message.body())
         } else {
             "NOT PRINT BODY".to_owned()
         };
         format!(
-            "MSGID: {} broker={broker} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
+            "MSGID: {} broker={broker} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {printed_body}",
             message.id(),
             message.record().queue_id(),
             message.queue_offset(),
