@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_client::{Client, Delivery, Filter, Message, StartFrom, TransactionState};
 use minimq_common::acl::Permission;
-use minimq_common::acl::internal::{Ask, Plain, Right, TABLE};
+use minimq_common::acl::internal::{PlainRequirement, REQUIRED_RIGHTS, Requirement, Right};
 use minimq_testkit::wait::Within;
 use minimq_testkit::{alone, ports};
 
@@ -634,9 +634,9 @@ fn the_units_name_programs_and_files_that_exist() {
 
 fn right_text(right: Right<'_>) -> String {
     let plain = match right.plain {
-        Plain::Admin => "admin".to_owned(),
-        Plain::Permission(Permission::ANY) => "PUB or SUB".to_owned(),
-        Plain::Permission(permission) => permission.to_string(),
+        PlainRequirement::Admin => "admin".to_owned(),
+        PlainRequirement::Permission(Permission::ANY) => "PUB or SUB".to_owned(),
+        PlainRequirement::Permission(permission) => permission.to_string(),
     };
     let mut actions: Vec<_> = right.actions.names().collect();
     if actions.is_empty() {
@@ -645,17 +645,17 @@ fn right_text(right: Right<'_>) -> String {
     format!("{plain} ({})", actions.join(" or "))
 }
 
-fn needs_text(asks: &[Ask]) -> String {
+fn needs_text(asks: &[Requirement]) -> String {
     let mut parts: Vec<(Vec<&str>, String)> = Vec::new();
     for ask in asks {
         let (resource, right) = match *ask {
-            Ask::Topic(_, level) => ("topic", level.on_topic("")),
-            Ask::Group(_, level) => ("group", level.on_group("")),
-            Ask::Cluster(level) => ("cluster", level.on_cluster()),
-            Ask::Body(level) => ("each topic and group", level.on_topic("")),
-            Ask::Message(level) => ("message", level.on_topic("")),
-            Ask::Entries(level) => ("entries", level.on_topic("")),
-            Ask::OtherAccounts(level) => (
+            Requirement::Topic(_, level) => ("topic", level.on_topic("")),
+            Requirement::Group(_, level) => ("group", level.on_group("")),
+            Requirement::Cluster(level) => ("cluster", level.on_cluster()),
+            Requirement::Body(level) => ("each topic and group", level.on_topic("")),
+            Requirement::Message(level) => ("message", level.on_topic("")),
+            Requirement::Entries(level) => ("entries", level.on_topic("")),
+            Requirement::OtherAccounts(level) => (
                 "cluster, to see those of other accounts",
                 level.on_cluster(),
             ),
@@ -679,7 +679,7 @@ fn needs_text(asks: &[Ask]) -> String {
 fn the_rights_table_is_that_of_the_code() {
     let mut seen = std::collections::BTreeSet::new();
     let mut table = String::new();
-    for row in TABLE {
+    for row in REQUIRED_RIGHTS {
         assert!(
             row.codes.iter().all(|code| seen.insert(code)),
             "a code has two rows: {row:?}"
@@ -689,7 +689,7 @@ fn the_rights_table_is_that_of_the_code() {
             "| {} | {} | {} |\n",
             codes.join(", "),
             row.what,
-            needs_text(row.asks)
+            needs_text(row.requirements)
         );
     }
     let is_shown = page("docs/reference/rights.md").contains(&format!("---|\n{table}\n"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minimq_common::acl::Request;
-use minimq_common::acl::internal::{Denied, Level, Rights, ViaGateway, reload_changed_users};
+use minimq_common::acl::internal::{AccessLevel, Denied, Rights, ViaGateway, reload_changed_users};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -56,7 +56,7 @@ impl Service for Handler {
                 let mut figures = state.statistics();
                 // The last error of a filter may quote a message.
                 figures.filters.retain(|one| {
-                    rights.shows(Level::Read.on_both(&one.consumer_group, &one.topic))
+                    rights.may_list(AccessLevel::Read.on_both(&one.consumer_group, &one.topic))
                 });
                 let mut answer =
                     Command::response_to(&command, response::SUCCESS).with_body(figures.to_wire());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::{ConsumerConnection, MessageModel};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -146,11 +146,11 @@ pub(crate) fn pull(
     tokio::spawn(async move {
         // The broker sees only this server's account.
         let key = pull.key.clone();
-        let needed = Level::Consume.on_both(&key.group, &key.topic);
+        let needed = AccessLevel::Consume.on_both(&key.group, &key.topic);
         tokio::select! {
             biased;
             () = gone.cancelled() => {}
-            denied = rights.withdrawn(|rights| rights.require(needed)) => {
+            denied = rights.wait_until_denied(|rights| rights.require(needed)) => {
                 responder.refuse(denied.code(), &denied.remark());
             }
             (answer, permit) = serve(&state, pull, permit) => {
@@ -170,7 +170,7 @@ fn consumable(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
         Ok(messages) => messages,
         Err(error) => return Answer::error(format!("a message is damaged: {error}")),
     };
-    let count = match rights.consumable(&messages) {
+    let count = match rights.consumable_prefix_len(&messages) {
         Ok(count) => count,
         Err(denied) => return Answer::refusal(denied.code(), denied.remark()),
     };

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{DroppedMarks, MAX_TOMBSTONES, Mark};
@@ -183,7 +183,7 @@ impl Catalog {
 /// Removes a topic's permissions. Retry and dead-letter topics are exempt, because the catalog holds no permissions
 /// from which to reopen them.
 fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
-    if topic.perm != 0 && !is_topic_of_group(&topic.topic_name) {
+    if topic.perm != 0 && !is_retry_or_dlq_topic(&topic.topic_name) {
         Arc::make_mut(&mut topic.base).perm = 0;
         batch.set_topic(topic);
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_common::acl::internal::{Level, Rights, is_topic_of_group};
+use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
 use minimq_protocol::body::{FullTopic, TopicExtras};
 use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
@@ -54,7 +54,7 @@ impl Catalog {
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| routed.contains(name).then(TopicEntry::default));
                 let mut entry = self.with_attributes(existing, topic, requester.rights())?;
-                let is_needed = if is_topic_of_group(&topic.topic_name) {
+                let is_needed = if is_retry_or_dlq_topic(&topic.topic_name) {
                     !entry.attributes.is_empty()
                 } else {
                     remark = self
@@ -71,7 +71,7 @@ impl Catalog {
         let (remark, change) = self.change_journalled(edit).await?;
         let group_topics = topics
             .into_iter()
-            .filter(|topic| targets_this_set && is_topic_of_group(&topic.topic_name));
+            .filter(|topic| targets_this_set && is_retry_or_dlq_topic(&topic.topic_name));
         let group_topics: Vec<FullTopic> = group_topics
             .map(|topic| self.with_catalog_attributes(topic))
             .collect();
@@ -96,7 +96,7 @@ impl Catalog {
             let sets_retention = topic.extras.attributes.as_ref().is_some_and(changes_time);
             if !sets_retention
                 || self.local_copy().contains(Kind::Topic, name)
-                || rights.allows([Level::Delete.on_topic(name)])
+                || rights.allows([AccessLevel::Delete.on_topic(name)])
             {
                 continue;
             }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{FullTopic, TopicConfig, TopicFilterType};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
@@ -43,7 +43,7 @@ impl Catalog {
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
             (None, Some(existing)) => Placement::of(existing),
             // A retry or dead-letter topic may be auto-created at any time, so validate its attributes now.
-            (None, None) if is_topic_of_group(name) => {
+            (None, None) if is_retry_or_dlq_topic(name) => {
                 return self
                     .metadata
                     .take_attributes(&mut TopicConfig::new(name).into(), entry.attributes);
@@ -71,7 +71,7 @@ impl Catalog {
         placement: Placement,
         entry: &TopicEntry,
     ) -> Result<(), Refusal> {
-        if !is_topic_of_group(&topic.topic_name) {
+        if !is_retry_or_dlq_topic(&topic.topic_name) {
             topic.topic_sys_flag = entry.sys_flag;
             topic.topic_filter_type = if entry.multi_tag {
                 TopicFilterType::MultiTag
@@ -170,7 +170,7 @@ impl Catalog {
         if entry.sets.contains_key(set)
             || entry.left.contains(set)
             || entry.is_paused()
-            || is_topic_of_group(name)
+            || is_retry_or_dlq_topic(name)
         {
             return None;
         }
@@ -216,7 +216,7 @@ impl Catalog {
             attributes: topic.extras.attributes.clone().unwrap_or_default(),
             ..TopicEntry::default()
         };
-        if is_topic_of_group(name) {
+        if is_retry_or_dlq_topic(name) {
             return entry;
         }
         copy_topic_flags(&mut entry, topic);

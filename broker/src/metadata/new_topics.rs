@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::entries::TopicEntry;
@@ -125,7 +125,7 @@ impl Metadata {
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
             return Ok(topic);
         };
-        if !is_topic_of_group(name) {
+        if !is_retry_or_dlq_topic(name) {
             let remark = format!(
                 "topic[{name}] not exist at {}, and first use does not spread a topic of the catalog: see `mqadmin cluster status`",
                 self.identity.name

@@ -1,7 +1,7 @@
 //! Requests that shorten the time of topics. They remove messages, so a change of an attribute needs the right that a purge needs.
 //! Settings need an admin anyway.
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::{Attributes, FullTopic};
@@ -30,7 +30,7 @@ impl Shortening {
             old_hours,
             new_hours,
         } = self;
-        rights.require([Level::Delete.on_topic(topic)]).map_err(|denied| {
+        rights.require([AccessLevel::Delete.on_topic(topic)]).map_err(|denied| {
             let refusal = Refusal::from(denied);
             let remark = format!(
                 "{} (topic {topic} would keep its messages for {new_hours} hours instead of {old_hours}, which needs the right to delete it)",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_common::monitoring::{Histogram, Series};
 use minimq_protocol::name;
 
@@ -36,7 +36,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.puts.all().into_iter();
     // Retry and dead-letter topics are reported with their groups and not as topics.
     let stored: Vec<In> = topics
-        .filter(|(topic, _)| !is_topic_of_group(topic))
+        .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {
             let of = |(of, sizes)| In {
                 topic: topic.clone(),
@@ -74,7 +74,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // If a series starts with 1, Prometheus sees no increase. So the series of present consumers start with 0.
     let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
     let mut dead: BTreeMap<_, _> = consuming
-        .filter(|(key, _)| !is_topic_of_group(key))
+        .filter(|(key, _)| !is_retry_or_dlq_topic(key))
         .map(|(key, _)| (key, 0))
         .collect();
     dead.extend(broker.stats.sums(Kind::DeadLetters));
@@ -112,7 +112,7 @@ fn out(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     for (name, help, by_group, by_level) in given {
         let mut family = series.family(name, help)?;
         for (key, sum) in broker.stats.sums(by_group) {
-            if !is_topic_of_group(&key) {
+            if !is_retry_or_dlq_topic(&key) {
                 family.add(labels_of(&key), sum)?;
             }
         }

@@ -1,6 +1,6 @@
 //! The sends that a resize or a drain refuses. Routes cannot do that: producers keep theirs for half a minute.
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
@@ -22,7 +22,7 @@ impl Sends {
         let set = &self.identity.name;
         let entry = catalog.set(set).unwrap_or_default();
         let finishes_work =
-            || is_topic_of_group(topic) || topic == name::reply_topic(&self.identity.cluster);
+            || is_retry_or_dlq_topic(topic) || topic == name::reply_topic(&self.identity.cluster);
         match entry.state {
             SetState::Active => Ok(()),
             SetState::Draining if !(entry.sealed || is_new) || finishes_work() => Ok(()),

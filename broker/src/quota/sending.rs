@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::batch;
 use minimq_protocol::header::SendMessageRequest;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ impl Quotas {
         let has_attributes =
             topics.look(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
         // Consumers send failed messages to the topics of their group.
-        if (!has_attributes && account.is_none()) || is_topic_of_group(topic) {
+        if (!has_attributes && account.is_none()) || is_retry_or_dlq_topic(topic) {
             return None;
         }
         let of_topic = |key| has_attributes.then(|| self.meter(Owner::Topic, topic, key))?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
@@ -22,7 +22,7 @@ pub(super) fn mask(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
     }
     for (_, topic) in topics
         .iter_mut()
-        .filter(|(topic, _)| is_retired || !is_topic_of_group(topic))
+        .filter(|(topic, _)| is_retired || !is_retry_or_dlq_topic(topic))
     {
         let topic = Arc::make_mut(&mut topic.base);
         topic.perm &= if is_retired { 0 } else { !perm::WRITE };

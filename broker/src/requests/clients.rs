@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     CheckClientRequestBody, ClientVersions, Connection as ConnectionBody, ConsumerConnection,
@@ -152,7 +152,7 @@ pub(crate) fn consumer_connections(
 
 /// The members of a producer group that a caller may see, if there are any. No right belongs to the name of such a group.
 fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Member>> {
-    if !rights.allows([Level::Inspect.on_cluster()]) {
+    if !rights.allows([AccessLevel::Inspect.on_cluster()]) {
         members.retain(|member| member.rights.is_same_account(rights));
     }
     (!members.is_empty()).then(|| Member::each_once(members))

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
@@ -46,8 +46,8 @@ pub(super) fn change(_: &Broker, request: &Command) -> Result<SettingChange, Ref
 /// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
 fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
     body.attached
-        .retain(|one| rights.sees(&one.attachment.group, &one.attachment.topic));
-    if !rights.allows([Level::Inspect.on_cluster()]) {
+        .retain(|one| rights.sees_group_in_topic(&one.attachment.group, &one.attachment.topic));
+    if !rights.allows([AccessLevel::Inspect.on_cluster()]) {
         let used: HashSet<_> = body
             .attached
             .iter()
@@ -118,7 +118,7 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
 /// Code 31035.
 pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let FilterVersionRequest { name, version } = request.header()?;
-    let inspect = [Level::Inspect.on_cluster()];
+    let inspect = [AccessLevel::Inspect.on_cluster()];
     let is_visible = || {
         visible(broker.deployed.to_body(), rights)
             .versions

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{FullGroup, GroupsToSet};
 use minimq_protocol::code::response;
@@ -37,7 +37,7 @@ pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChan
 pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.groups.to_body();
     body.subscription_group_table
-        .retain(|group, _| rights.shows([Level::List.on_group(group)]));
+        .retain(|group, _| rights.may_list([AccessLevel::List.on_group(group)]));
     Ok(success(request).with_body(body.to_wire()))
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{QuotaList, attribute_changes};
 use minimq_protocol::header::UpdateAccountQuotaRequest;
@@ -35,7 +35,7 @@ pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> 
         Owner::Group => rights.sees_group(name),
         Owner::Account => {
             rights.caller().is_some_and(|caller| caller.name() == name)
-                || rights.shows([Level::Inspect.on_cluster()])
+                || rights.may_list([AccessLevel::Inspect.on_cluster()])
         }
     });
     Ok(success(request).with_body(list.to_wire()))

@@ -18,7 +18,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
         .consumer_group;
     let mut topics = broker.log.tables().received.topics_of(group);
     let mut queues = Vec::new();
-    topics.retain(|topic| rights.sees(group, topic));
+    topics.retain(|topic| rights.sees_group_in_topic(group, topic));
     topics.sort();
     let at_limit = broker.receives.room(group, &broker.config.get()) <= 0;
     for topic in topics {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
 
@@ -52,8 +52,8 @@ fn require_key(rights: &Rights, name: &str, key: &str) -> Result<(), Refusal> {
         _ => key,
     };
     match key.split_once('@') {
-        Some((topic, group)) => rights.require(Level::See.on_both(group, topic))?,
-        None => rights.require([Level::See.on_topic(key)])?,
+        Some((topic, group)) => rights.require(AccessLevel::Describe.on_both(group, topic))?,
+        None => rights.require([AccessLevel::Describe.on_topic(key)])?,
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::header::{GetWaitingMessagesRequest, RecallMessageResponse};
 use minimq_protocol::message_id::OffsetId;
@@ -32,7 +32,9 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> 
         list.messages.retain(|listed| {
             let id = listed.offset_id.parse::<OffsetId>().ok();
             id.and_then(|id| message_at(&broker.store, id.physical_offset).ok()?)
-                .is_some_and(|message| rights.allows(rights.on_message(Level::Read, &message)))
+                .is_some_and(|message| {
+                    rights.allows(rights.on_message(AccessLevel::Read, &message))
+                })
         });
     }
     Ok(success(request).with_body(list.to_wire()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Level;
+use minimq_common::acl::internal::AccessLevel;
 use minimq_protocol::Command;
 use minimq_protocol::header::WATCH_RIGHTS;
 use minimq_remoting::CloseReason;
@@ -46,8 +46,8 @@ fn end_without_right(broker: &Broker) {
             let topics = member
                 .topics
                 .iter()
-                .map(|topic| Level::Consume.on_topic(&topic.name));
-            let needed = topics.chain([Level::Consume.on_group(&group)]);
+                .map(|topic| AccessLevel::Consume.on_topic(&topic.name));
+            let needed = topics.chain([AccessLevel::Consume.on_group(&group)]);
             if member.rights.require(needed).is_err()
                 && clients.unregister_consumer(&group, &member.connection)
             {
@@ -98,7 +98,7 @@ pub(super) fn watch_rights(
     let responder = cx.answers.later(id).held();
     spawn(async move {
         let _admission = admission;
-        let withdrawn = rights.withdrawn(|rights| rights.require_named(&heartbeat));
+        let withdrawn = rights.wait_until_denied(|rights| rights.require_named(&heartbeat));
         let watching = timeout(Duration::from_millis(millis), withdrawn);
         responder.respond(match ended.run_until_cancelled(watching).await {
             Some(Ok(denied)) => Refusal::from(denied).to_answer(id),

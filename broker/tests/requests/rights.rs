@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Ask, asks_of};
+use minimq_common::acl::internal::{Requirement, requirements_of};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{HeartbeatData, LockBatchBody, MessageQueue, ProducerData};
 use minimq_protocol::code::request::*;
@@ -187,10 +187,11 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
             assert_eq!((answer.ext.iter().count(), answer.body.len()), (1, 0));
             continue;
         }
-        let asks = asks_of(code).unwrap_or_else(|| panic!("add {code} to common/src/acl/needs.rs"));
+        let asks = requirements_of(code)
+            .unwrap_or_else(|| panic!("add {code} to common/src/acl/needs.rs"));
         let only_lists = asks
             .iter()
-            .all(|ask| matches!(ask, Ask::Entries(_) | Ask::OtherAccounts(_)));
+            .all(|ask| matches!(ask, Requirement::Entries(_) | Requirement::OtherAccounts(_)));
         if only_lists || matches!(code, GET_DEPLOYED_FILTERS | LOCATE_MESSAGES) {
             let answer = stranger.call(request.clone()).await;
             for word in ["T", BOBS, "G", "PG", "client", "f", "statsMinute"] {

@@ -1,5 +1,5 @@
-//! White lists of client addresses, with all forms that `plain_acl.yml` allows (`PlainPermissionManager` of RocketMQ
-//! 4.9.8).
+//! Parses and matches white lists of client IP addresses. A white-listed client needs no signature. All forms that the
+//! ACL file `plain_acl.yml` allows are supported (see `PlainPermissionManager` of RocketMQ 4.9.8).
 //!
 //! Two deliberate differences to 4.9.8. `::` stands for all missing zero groups also before a range or `*`; in 4.9.8
 //! it then stands for one group, so `2001:db8::1-5` does not match `2001:db8::3`. And the parts after the first `*`
@@ -18,7 +18,7 @@ pub struct AddressError(pub String);
 /// The addresses that a list of entries matches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressList {
-    all: bool,
+    matches_all: bool,
     exact: HashSet<IpAddr>,
     v4: Vec<Pattern<u8>>,
     v6: Vec<Pattern<u16>>,
@@ -37,8 +37,8 @@ impl<T: PartialOrd> Pattern<T> {
 
 impl AddressList {
     /// The entries as texts, for comparing lists.
-    pub(super) fn sorted(&self) -> BTreeSet<String> {
-        let all = self.all.then(|| "*".to_owned());
+    pub(super) fn sorted_entries(&self) -> BTreeSet<String> {
+        let all = self.matches_all.then(|| "*".to_owned());
         (self.exact.iter().map(IpAddr::to_string))
             .chain(self.v4.iter().map(|parts| format!("4{:?}", parts.0)))
             .chain(self.v6.iter().map(|parts| format!("6{:?}", parts.0)))
@@ -46,7 +46,7 @@ impl AddressList {
             .collect()
     }
 
-    /// The list of one entry. An empty entry matches nothing.
+    /// Parses one white-list entry, which may cover many addresses. An empty entry matches nothing.
     ///
     /// # Errors
     /// [`AddressError`] with the entry.
@@ -63,9 +63,9 @@ impl AddressList {
     pub fn add(&mut self, entry: &str) -> Result<(), AddressError> {
         let mut added = Self::default();
         added
-            .add_forms(entry.trim())
+            .expand_and_add(entry.trim())
             .ok_or_else(|| AddressError(entry.to_owned()))?;
-        self.all |= added.all;
+        self.matches_all |= added.matches_all;
         self.exact.extend(added.exact);
         self.v4.extend(added.v4);
         self.v6.extend(added.v6);
@@ -75,7 +75,7 @@ impl AddressList {
     /// Whether an entry matches. An IPv4-mapped IPv6 address counts as IPv4.
     #[must_use]
     pub fn matches(&self, address: IpAddr) -> bool {
-        if self.all {
+        if self.matches_all {
             return true;
         }
         let address = address.to_canonical();
@@ -91,28 +91,29 @@ impl AddressList {
         }
     }
 
-    fn add_forms(&mut self, entry: &str) -> Option<()> {
+    /// Expands `10.0.0.{1,2}` or a comma-separated list, and adds each item. Returns `None` if the entry is invalid.
+    fn expand_and_add(&mut self, entry: &str) -> Option<()> {
         if let Some(inside) = entry.strip_suffix('}') {
             let (head, parts) = inside.split_once('{')?;
             if !head.ends_with(['.', ':']) {
                 return None;
             }
             for part in items(parts) {
-                self.exact.insert(exact(&format!("{head}{part}"))?);
+                self.exact.insert(parse_exact(&format!("{head}{part}"))?);
             }
             return Some(());
         }
         for part in items(entry) {
-            self.add_one(part)?;
+            self.add_item(part)?;
         }
         Some(())
     }
 
-    fn add_one(&mut self, entry: &str) -> Option<()> {
+    fn add_item(&mut self, entry: &str) -> Option<()> {
         if matches!(entry, "*" | "*.*.*.*" | "*:*:*:*:*:*:*:*") {
-            self.all = true;
+            self.matches_all = true;
         } else if !entry.contains(['*', '-']) {
-            self.exact.insert(exact(entry)?);
+            self.exact.insert(parse_exact(entry)?);
         } else if entry.contains(':') {
             self.v6.push(pattern_v6(entry)?);
         } else {
@@ -128,7 +129,7 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-fn exact(text: &str) -> Option<IpAddr> {
+fn parse_exact(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>()
         .ok()
         .map(|address| address.to_canonical())
@@ -137,8 +138,8 @@ fn exact(text: &str) -> Option<IpAddr> {
 /// Any part but the first may be `*` or a range.
 fn pattern_v4(entry: &str) -> Option<Pattern<u8>> {
     let parts: Vec<&str> = entry.split('.').collect();
-    let first_is_open = parts.first()?.contains(['*', '-']);
-    if parts.len() != Ipv4Addr::UNSPECIFIED.octets().len() || first_is_open {
+    let first_is_wildcard = parts.first()?.contains(['*', '-']);
+    if parts.len() != Ipv4Addr::UNSPECIFIED.octets().len() || first_is_wildcard {
         return None;
     }
     let octet = |text: &str| text.parse::<u8>().ok();
@@ -164,8 +165,8 @@ fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
                 .collect()
         }
     };
-    let first_open = parts.iter().position(|part| part.contains(['*', '-']))?;
-    if parts.len() > GROUPS || first_open == 0 || first_open + 2 < parts.len() {
+    let first_wildcard = parts.iter().position(|part| part.contains(['*', '-']))?;
+    if parts.len() > GROUPS || first_wildcard == 0 || first_wildcard + 2 < parts.len() {
         return None;
     }
     let group = |text: &str| {
@@ -178,23 +179,25 @@ fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
 
 fn pattern<T: Copy + PartialOrd>(
     parts: &[&str],
-    number: impl Fn(&str) -> Option<T>,
-    all: (T, T),
+    parse_number: impl Fn(&str) -> Option<T>,
+    full_range: (T, T),
 ) -> Option<Pattern<T>> {
-    let ranges = parts.iter().map(|part| range(part, &number, all));
+    let ranges = parts
+        .iter()
+        .map(|part| range(part, &parse_number, full_range));
     ranges.collect::<Option<_>>().map(Pattern)
 }
 
 /// `*`, `m-n` with m ≤ n, or one number.
 fn range<T: Copy + PartialOrd>(
     part: &str,
-    number: impl Fn(&str) -> Option<T>,
-    all: (T, T),
+    parse_number: impl Fn(&str) -> Option<T>,
+    full_range: (T, T),
 ) -> Option<(T, T)> {
     if part == "*" {
-        return Some(all);
+        return Some(full_range);
     }
     let (low, high) = part.split_once('-').unwrap_or((part, part));
-    let (low, high) = (number(low)?, number(high)?);
+    let (low, high) = (parse_number(low)?, parse_number(high)?);
     (low <= high).then_some((low, high))
 }

@@ -1,5 +1,5 @@
-//! The audit log: lines with the target `audit` for refusals and administrative changes. Each says who, from where, what,
-//! and the result.
+//! The audit log: log lines with the target `audit` for requests that access control refuses, and for administrative
+//! changes. Each line has the user, the client address, the request and the result.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,17 +13,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::AccessControl;
-use super::check::{Origin, ViaGateway};
+use super::check::{RequestOrigin, ViaGateway};
 use crate::config::{Section, find_key, looks_secret};
 use crate::properties_file::PropertiesFile;
 
-/// Anybody can cause refusals, so only so many get a line in each period. The others are counted.
-const PERIOD: Duration = Duration::from_secs(10);
-const MOST_EQUAL_LINES: u64 = 10;
-const MOST_LINES: usize = 1_000;
-/// Of a name or field, and of a longer text, in characters.
-const LONGEST_FIELD: usize = 300;
-const LONGEST_TEXT: usize = 4_000;
+/// The window for rate-limiting refusal lines, since anybody can cause refusals. Refusals over the limits are only
+/// counted.
+const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
+const MAX_IDENTICAL_LINES: u64 = 10;
+const MAX_LINES_PER_WINDOW: usize = 1_000;
+/// Longer names and field values are truncated in the log.
+const MAX_FIELD_CHARS: usize = 300;
+const MAX_TEXT_CHARS: usize = 4_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Refusal {
@@ -45,33 +46,33 @@ impl Refusal {
     }
 }
 
-/// The refusals of one period. It writes its counts when it is dropped.
-struct Period {
-    began: Instant,
+/// The refusals of one rate-limit window. Dropping the window logs how many lines were suppressed.
+struct RefusalWindow {
+    started_at: Instant,
     counts: BTreeMap<Refusal, u64>,
     lines: usize,
     beyond_limit: u64,
 }
 
-impl Drop for Period {
+impl Drop for RefusalWindow {
     fn drop(&mut self) {
         for (refusal, &count) in &self.counts {
-            if count > MOST_EQUAL_LINES {
-                refusal.write(Some(count - MOST_EQUAL_LINES));
+            if count > MAX_IDENTICAL_LINES {
+                refusal.write(Some(count - MAX_IDENTICAL_LINES));
             }
         }
         if self.beyond_limit > 0 {
-            tracing::warn!(target: "audit", count = self.beyond_limit, "more refusals than the {MOST_LINES} that are logged in {PERIOD:?}");
+            tracing::warn!(target: "audit", count = self.beyond_limit, "more refusals than the {MAX_LINES_PER_WINDOW} that are logged in {RATE_LIMIT_WINDOW:?}");
         }
     }
 }
 
 /// Writes the lines for refusals.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<Option<Period>>);
+pub(super) struct RefusalLog(Mutex<Option<RefusalWindow>>);
 
-impl Refusals {
-    pub(super) fn of_request(&self, user: &str, origin: Origin, reason: &str) {
+impl RefusalLog {
+    pub(super) fn log_request(&self, user: &str, origin: RequestOrigin, reason: &str) {
         let peer = origin.peer.to_canonical();
         let from = match origin.proxied_client() {
             Some(client) => format!("{client} via {peer}"),
@@ -82,35 +83,35 @@ impl Refusals {
 
     fn add(&self, user: &str, from: String, request: String, reason: &str) {
         let refusal = Refusal {
-            user: format!("{user:.LONGEST_FIELD$}"),
+            user: format!("{user:.MAX_FIELD_CHARS$}"),
             from,
             request,
-            reason: format!("{reason:.LONGEST_TEXT$}"),
+            reason: format!("{reason:.MAX_TEXT_CHARS$}"),
         };
-        self.end_period_if_due();
-        let mut period = self.0.lock();
-        let period = period.get_or_insert_with(|| Period {
-            began: Instant::now(),
+        self.end_window_if_due();
+        let mut window = self.0.lock();
+        let window = window.get_or_insert_with(|| RefusalWindow {
+            started_at: Instant::now(),
             counts: BTreeMap::new(),
             lines: 0,
             beyond_limit: 0,
         });
-        let count = period.counts.get(&refusal).copied().unwrap_or(0);
-        if count < MOST_EQUAL_LINES {
-            if period.lines == MOST_LINES {
-                period.beyond_limit += 1;
+        let count = window.counts.get(&refusal).copied().unwrap_or(0);
+        if count < MAX_IDENTICAL_LINES {
+            if window.lines == MAX_LINES_PER_WINDOW {
+                window.beyond_limit += 1;
                 return;
             }
-            period.lines += 1;
+            window.lines += 1;
             refusal.write(None);
         }
-        period.counts.insert(refusal, count + 1);
+        window.counts.insert(refusal, count + 1);
     }
 
-    pub(super) fn end_period_if_due(&self) {
+    pub(super) fn end_window_if_due(&self) {
         self.0
             .lock()
-            .take_if(|period| period.began.elapsed() >= PERIOD);
+            .take_if(|window| window.started_at.elapsed() >= RATE_LIMIT_WINDOW);
     }
 }
 
@@ -126,12 +127,12 @@ pub struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Adds what the body asks for. It must hold no secret.
+    /// Adds a description of the request body to the audit line. `what` must not contain secrets.
     pub fn add(&mut self, what: &str) {
-        self.what.push(format!("{what:.LONGEST_TEXT$}"));
+        self.what.push(format!("{what:.MAX_TEXT_CHARS$}"));
     }
 
-    /// Adds the keys in the body of a change of settings, and the values of those that are known to be no secret.
+    /// Adds the `key=value` pairs in the body of a configuration update. Values of secret and unknown keys are masked.
     pub fn add_settings<T: Section>(&mut self, body: &[u8]) {
         let Ok(file) = PropertiesFile::parse(body) else {
             return;
@@ -143,8 +144,9 @@ impl AuditedChange {
     }
 
     fn add_field(&mut self, name: &str, value: &str) {
-        self.what
-            .push(format!("{name:.LONGEST_FIELD$}={value:.LONGEST_FIELD$}"));
+        self.what.push(format!(
+            "{name:.MAX_FIELD_CHARS$}={value:.MAX_FIELD_CHARS$}"
+        ));
     }
 
     /// Writes the line with the result of this answer.
@@ -152,7 +154,7 @@ impl AuditedChange {
         self.result = match answer.code {
             response::SUCCESS => "ok".to_owned(),
             code => format!(
-                "failed with code {code}: {:.LONGEST_TEXT$}",
+                "failed with code {code}: {:.MAX_TEXT_CHARS$}",
                 answer.remark()
             ),
         };
@@ -169,13 +171,13 @@ impl Drop for AuditedChange {
             what,
             result,
         } = &*self;
-        let what = format!("{:.LONGEST_TEXT$}", what.join(" "));
+        let what = format!("{:.MAX_TEXT_CHARS$}", what.join(" "));
         let signed = (!is_signed).then_some(false);
         tracing::info!(target: "audit", user, signed, from, request, what, result, "change");
     }
 }
 
-/// As [`AccessControl::audit_change`], also for the client of a gateway.
+/// Like [`AccessControl::audit_change`], but `source` may also name the client for which a gateway relays the request.
 #[must_use]
 pub fn audit_change_via(
     control: &AccessControl,
@@ -185,7 +187,7 @@ pub fn audit_change_via(
     let sender = control.sender_via(request, source);
     let mut change = AuditedChange {
         user: sender.name().to_owned(),
-        is_signed: sender.proved.is_some(),
+        is_signed: sender.secret_fingerprint.is_some(),
         from: source.to_string(),
         request: request_name(request.code),
         what: Vec::new(),
@@ -206,7 +208,7 @@ impl AccessControl {
         audit_change_via(self, request, peer.into())
     }
 
-    /// Writes the audit line for a slave that may not copy the log.
+    /// Writes the audit line for a slave broker that is not allowed to replicate the commit log.
     pub fn audit_refused_slave(&self, user: &str, peer: IpAddr) {
         let from = peer.to_canonical().to_string();
         self.refusals.add(
@@ -218,8 +220,8 @@ impl AccessControl {
     }
 }
 
-/// Writes the line for a change that no request has asked for.
-pub(super) fn own_change(what: &str) {
+/// Writes the audit line for a change that the server made without a request, such as reloading a file.
+pub(super) fn log_local_change(what: &str) {
     tracing::info!(target: "audit", from = "this server", what, result = "ok", "change");
 }
 

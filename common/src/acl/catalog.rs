@@ -1,4 +1,5 @@
-//! Turns the entries of a cluster's catalog into users, and changes of users into its edits.
+//! Converts between ACL users and entries of the catalog, the cluster-wide, versioned metadata that the name servers
+//! keep. Reads the users from a catalog, and turns a change of users into catalog edits.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +15,16 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use super::file::Secret;
 use super::users::{User, UserError, Users};
 
-/// A grant may fill an entry up to this size, which leaves room to disable the user or to add a Deny entry.
-const MAX_GRANTED_BYTES: usize = MAX_COMMAND_BYTES - (4 << 10);
+/// The maximum size of a user's catalog entry after a change that grants rights. It leaves room to disable the user or
+/// to add a Deny rule.
+const MAX_ENTRY_BYTES_AFTER_GRANT: usize = MAX_COMMAND_BYTES - (4 << 10);
 
 /// The users of a catalog.
 pub struct CatalogUsers {
-    /// All of them. One whose entry is unreadable is disabled, and can only be deleted.
+    /// All users. A user whose entry cannot be decoded is disabled, and can only be deleted.
     pub users: Users,
-    /// Cause and remedy if there is such an entry.
-    pub trouble: Option<String>,
+    /// An error message with cause and remedy, if some user's entry cannot be decoded.
+    pub decode_error: Option<String>,
 }
 
 impl CatalogUsers {
@@ -34,22 +36,26 @@ impl CatalogUsers {
         entries.map(|entry| entry.revision).max()
     }
 
-    /// Reads them.
+    /// Decodes the users of `catalog`.
     pub fn of(catalog: &Content) -> Self {
         let mut users = Users::default();
-        let mut trouble = None;
+        let mut decode_error = None;
         for entry in catalog.of_kind(Kind::User) {
-            let user = User::of(entry).unwrap_or_else(|| {
-                trouble = Some(unreadable(entry.name()));
+            let user = User::from_entry(entry).unwrap_or_else(|| {
+                decode_error = Some(unreadable_user_message(entry.name()));
                 User::locked_out(entry)
             });
             users.by_name.insert(entry.name().to_owned(), user);
         }
         users.set_origin(catalog.version.clone());
-        Self { users, trouble }
+        Self {
+            users,
+            decode_error,
+        }
     }
 
-    /// The Super users of these catalogs, but not `except`. A name that has different passwords in them is left out.
+    /// Merges the Super users (administrators) of these catalogs. Omits the user `except`, and users whose password
+    /// differs between catalogs.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
@@ -73,14 +79,14 @@ impl CatalogUsers {
     }
 }
 
-fn unreadable(name: &str) -> String {
+fn unreadable_user_message(name: &str) -> String {
     format!(
         "this release cannot read the user {name} in the catalog, and refuses that user: upgrade this broker, or delete the user"
     )
 }
 
 impl User {
-    fn of(entry: &Entry) -> Option<Self> {
+    fn from_entry(entry: &Entry) -> Option<Self> {
         let value: UserEntry = entry
             .decode()
             .ok()
@@ -91,7 +97,7 @@ impl User {
             is_enabled: !value.is_disabled,
             policies: Default::default(),
         };
-        let mut alone = Users {
+        let mut single_user = Users {
             by_name: BTreeMap::from([(entry.name().to_owned(), user)]),
             ..Users::default()
         };
@@ -99,11 +105,12 @@ impl User {
             let mut acl = AclInfo::default();
             acl.subject = format!("User:{}", entry.name());
             acl.policies = value.policies;
-            alone.merge_acl(&acl).ok()?;
+            single_user.merge_acl(&acl).ok()?;
         }
-        alone.by_name.into_values().next()
+        single_user.by_name.into_values().next()
     }
 
+    /// A disabled placeholder for a user whose entry cannot be decoded. Its password is a hash of the entry.
     fn locked_out(entry: &Entry) -> Self {
         let hash = SigningKey::new("").prove(entry.value.0.as_bytes());
         Self {
@@ -126,12 +133,12 @@ impl User {
 }
 
 impl Users {
-    /// The version of the catalog that they were taken from.
+    /// The version of the catalog from which these users were read.
     pub fn catalog_version(&self) -> Option<&Version> {
         Some(&self.origin.as_ref()?.version)
     }
 
-    /// Their revision, if they were taken from the catalog with this id.
+    /// The catalog revision of these users, if they were read from the catalog with this id.
     pub fn revision_in(&self, id: &str) -> Option<i64> {
         Some(
             self.catalog_version()
@@ -140,29 +147,29 @@ impl Users {
         )
     }
 
-    /// Whether they were taken from a catalog, and have changed since.
+    /// Whether these users were read from a catalog and have been modified locally since.
     pub fn are_edited(&self) -> bool {
         self.origin
             .as_ref()
             .is_some_and(|origin| origin.digest.0 != self.digest())
     }
 
-    /// Whether both have the same users and policies.
+    /// Whether `self` and `other` have the same users and policies.
     pub fn has_same_users(&self, other: &Self) -> bool {
         self.by_name == other.by_name
     }
 
-    /// Whether `other` lacks a user that an operator has created.
+    /// Whether `self` has an operator-created user (not one created at startup) that `other` lacks.
     pub fn has_created_users_beyond(&self, other: &Self) -> bool {
         self.by_name
             .keys()
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// Takes the passwords that an operator has edited in `file`. If the catalog has changed a user since the file was written, a
-    /// different password may be a retired one, so it is not taken.
+    /// Copies the passwords that an operator has edited in the local `users.json`, whose content is `file`. Skips users
+    /// that the catalog has changed since the file was written, because the file may hold their old password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
-        let Some(written) = file
+        let Some(file_revision) = file
             .revision_in(&catalog.version.id)
             .filter(|_| file.are_edited())
         else {
@@ -170,7 +177,7 @@ impl Users {
         };
         let unchanged = catalog
             .of_kind(Kind::User)
-            .filter(|entry| entry.revision <= written && User::of(entry).is_some());
+            .filter(|entry| entry.revision <= file_revision && User::from_entry(entry).is_some());
         for name in unchanged.map(Entry::name) {
             if let Some((user, edited)) = self.by_name.get_mut(name).zip(file.by_name.get(name)) {
                 user.password = edited.password.clone();
@@ -178,14 +185,14 @@ impl Users {
         }
     }
 
-    /// Adds an entry for each user.
+    /// Adds a catalog entry for each user to `entries`.
     pub fn render(&self, entries: &mut Edits) {
         for (name, user) in &self.by_name {
             entries.set(name, &user.to_entry(name));
         }
     }
 
-    /// Adds the edits that lead to these users from `before`, which are those of `catalog`.
+    /// Adds the catalog edits that turn `before`, the current users of `catalog`, into `self`.
     pub fn add_edits(
         &self,
         before: &Self,
@@ -196,7 +203,7 @@ impl Users {
         let limit = if edits.is_urgent {
             MAX_COMMAND_BYTES
         } else {
-            MAX_GRANTED_BYTES
+            MAX_ENTRY_BYTES_AFTER_GRANT
         };
         let mut deletions: UserDeletions = catalog.get("").ok().flatten().unwrap_or_default();
         for name in before.by_name.keys().filter(|name| !self.contains(name)) {
@@ -212,8 +219,8 @@ impl Users {
             let key = Kind::User.key(name);
             let mut value = user.to_entry(name);
             if let Some(old) = catalog.entries.get(&key) {
-                let old = User::of(old).and(old.decode::<UserEntry>().ok());
-                value.other = old.ok_or_else(|| unreadable(name))?.other;
+                let old = User::from_entry(old).and(old.decode::<UserEntry>().ok());
+                value.other = old.ok_or_else(|| unreadable_user_message(name))?.other;
             }
             if entry_bytes(&key, &value.encode().0) > limit {
                 return Err(format!("the policies of {name} may take {} KiB in the catalog: delete some entries, or replace names by prefixes", limit >> 10).into());

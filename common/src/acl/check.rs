@@ -1,4 +1,7 @@
-//! The check of a request: who sends it, and whether that account has the rights.
+//! Authenticates and authorizes requests: who is the sender, and does that account have the required rights?
+//!
+//! An account is either a "plain" account of `plain_acl.yml` or a user of ACL 2.0. A request arrives directly, from a
+//! proxy on behalf of a gRPC SDK client, or from a gateway that relays the requests of a remoting client.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,32 +13,32 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::SdkCaller;
 use minimq_protocol::internal::gateway::Source;
 
-use super::entry::{Decision, Entry, Kind, Pattern};
-use super::level::Level;
+use super::entry::{Decision, Entry, ResourceKind, ResourcePattern};
+use super::level::AccessLevel;
 use super::needs::{Need, Resource};
 use super::permission::Permission;
 use super::plain::actions_of;
-use super::policy::{PolicyType, Question};
-use super::right::{Actions, Plain, Right, Target};
+use super::policy::{AccessQuery, PolicyType};
+use super::right::{Actions, PlainRequirement, Right, Target};
 use super::rules::{Account, Rules};
 use super::{AccessControl, AclError, Pass, REMARK_PREFIX, Request, TRACE_TOPIC};
 
-/// So many characters of a name that a client has sent are repeated in a refusal.
-const LONGEST_NAME: usize = 300;
+/// A client-supplied name is truncated to this length in a refusal.
+const MAX_ECHOED_NAME_CHARS: usize = 300;
 
-/// What is known of a request before its account is.
+/// The code and the source addresses of a request, which are known before authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Origin {
+pub(super) struct RequestOrigin {
     pub(super) code: i32,
     /// The other end of the connection.
     pub(super) peer: IpAddr,
-    /// The client for which the peer says that it asks, as a proxy.
+    /// The address of the SDK client, if the peer claims to be its proxy.
     sdk_client: Option<IpAddr>,
-    /// The same, as a gateway.
+    /// The address of the remoting client, if the peer claims to be its gateway.
     gateway_client: Option<IpAddr>,
 }
 
-impl Origin {
+impl RequestOrigin {
     fn new(code: i32, source: Source) -> Self {
         Self {
             code,
@@ -45,7 +48,8 @@ impl Origin {
         }
     }
 
-    /// The client behind the peer. White lists do not count for it, because its connection is the proxy's.
+    /// The client behind a proxy or gateway. White lists do not apply to such a client, because the connection belongs
+    /// to the proxy.
     pub(super) fn proxied_client(self) -> Option<IpAddr> {
         self.sdk_client.or(self.gateway_client)
     }
@@ -68,13 +72,14 @@ impl Origin {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Caller {
     name: Arc<str>,
-    pub(super) origin: Origin,
-    /// The fingerprint of the secret with which it has signed.
-    pub(super) proved: Option<Proof>,
+    pub(super) origin: RequestOrigin,
+    /// The fingerprint of the secret that signed the request. `None` if the account is unknown or the signature is
+    /// invalid.
+    pub(super) secret_fingerprint: Option<Proof>,
 }
 
 impl Caller {
-    /// The account that it has named. A caller from a white list may name any, or none.
+    /// The account name in the request. A white-listed caller may give any name, or none.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -105,7 +110,7 @@ impl Denied {
         self.code
     }
 
-    /// The remark of the answer; clients look for the class name.
+    /// The remark of the answer. It starts with the name of a Java exception class, which clients look for.
     #[must_use]
     pub fn remark(&self) -> String {
         format!("{REMARK_PREFIX}{self}")
@@ -114,47 +119,47 @@ impl Denied {
 
 /// Why a check has failed.
 #[derive(Clone, Copy)]
-enum Failure<'a> {
+enum CheckFailure<'a> {
     NoAccessKey,
     UnknownAccount,
     WrongSignature,
     Disabled,
     NeedsAdmin,
-    Lacks(Question<'a>),
+    MissingRight(AccessQuery<'a>),
 }
 
-impl Failure<'_> {
-    /// In the words of RocketMQ 4.9.8.
+impl CheckFailure<'_> {
+    /// The error for a plain account, worded as in RocketMQ 4.9.8.
     fn to_error(self, name: &str, code: i32) -> AclError {
-        let access_key = shortened(name);
+        let access_key = truncate_name(name);
         match self {
             Self::NoAccessKey => AclError::NoAccessKey,
             Self::UnknownAccount | Self::Disabled => AclError::UnknownAccount(access_key),
             Self::WrongSignature => AclError::WrongSignature(access_key),
-            Self::Lacks(Question {
-                kind: Kind::Topic,
+            Self::MissingRight(AccessQuery {
+                kind: ResourceKind::Topic,
                 name,
                 ..
-            }) => AclError::NoTopicPermission(shortened(name)),
-            Self::Lacks(Question {
-                kind: Kind::Group,
+            }) => AclError::NoTopicPermission(truncate_name(name)),
+            Self::MissingRight(AccessQuery {
+                kind: ResourceKind::Group,
                 name,
                 ..
-            }) => AclError::NoGroupPermission(shortened(name)),
-            Self::NeedsAdmin | Self::Lacks(_) => AclError::NeedsAdmin { code, access_key },
+            }) => AclError::NoGroupPermission(truncate_name(name)),
+            Self::NeedsAdmin | Self::MissingRight(_) => AclError::NeedsAdmin { code, access_key },
         }
     }
 
-    /// In the terms of ACL 2.0.
+    /// The error text for a user of ACL 2.0.
     fn to_reason(self, name: &str, code: i32) -> String {
         match self {
             Self::Disabled => format!("User:{name} is disabled"),
             Self::NeedsAdmin => {
                 format!("User:{name} has no permission: request code={code} needs a Super user")
             }
-            Self::Lacks(question) => {
-                let actions: Vec<_> = question.actions.names().collect();
-                let resource = Pattern::named(question.kind, &shortened(question.name));
+            Self::MissingRight(query) => {
+                let actions: Vec<_> = query.actions.names().collect();
+                let resource = ResourcePattern::named(query.kind, &truncate_name(query.name));
                 format!(
                     "User:{name} has no permission for {} on {resource}",
                     actions.join(" or ")
@@ -165,20 +170,20 @@ impl Failure<'_> {
     }
 }
 
-fn shortened(name: &str) -> String {
-    name.chars().take(LONGEST_NAME).collect()
+fn truncate_name(name: &str) -> String {
+    name.chars().take(MAX_ECHOED_NAME_CHARS).collect()
 }
 
 /// The rule that decides about one right of an account.
-pub(super) enum Ruling<'a> {
+pub(super) enum DecidingRule<'a> {
     Admin,
     NotAdmin,
     AuthorizationOff,
     TraceTopic,
-    Policies(Question<'a>, Option<(PolicyType, &'a Entry)>),
+    Policies(AccessQuery<'a>, Option<(PolicyType, &'a Entry)>),
 }
 
-impl Ruling<'_> {
+impl DecidingRule<'_> {
     pub(super) fn allows(&self) -> bool {
         match self {
             Self::Admin | Self::AuthorizationOff | Self::TraceTopic => true,
@@ -195,8 +200,8 @@ where
     F: Fn() -> I,
     I: IntoIterator<Item = (&'f str, &'f str)>,
 {
-    fn origin(&self, gateway_client: Option<IpAddr>) -> Origin {
-        Origin::new(
+    fn origin(&self, gateway_client: Option<IpAddr>) -> RequestOrigin {
+        RequestOrigin::new(
             self.code,
             Source {
                 peer: self.peer,
@@ -205,7 +210,7 @@ where
         )
     }
 
-    /// The account that it names, and a test of its signature.
+    /// Returns the request's access key, and a closure that verifies its signature against an account.
     fn credentials(&self) -> (&'f str, impl Fn(&Account) -> bool) {
         let mut access_key = "";
         let mut signature = "";
@@ -238,15 +243,15 @@ fn right_of(need: Need<'_>) -> Right<'_> {
             Resource::Group(name) => Target::Group(name),
         },
         actions: actions_of(need.permission),
-        plain: Plain::Permission(need.permission),
+        plain: PlainRequirement::Permission(need.permission),
     }
 }
 
 impl AccessControl {
-    /// Checks a request in one step. It allocates nothing for one that passes, and writes no audit line.
+    /// Authenticates and authorizes a request in one step. Does not allocate on success, and writes no audit line.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The reason why the request is refused.
     pub fn authorize<'f, 'n, F, I>(
         &self,
         request: &Request<'_, F>,
@@ -274,7 +279,7 @@ impl AccessControl {
     /// As [`AccessControl::identify`], for a request that the proxy at `peer` makes for an SDK client.
     ///
     /// # Errors
-    /// As there.
+    /// The account or the signature is wrong. The audit log gets a line.
     pub fn identify_sdk(
         &self,
         code: i32,
@@ -282,13 +287,13 @@ impl AccessControl {
         peer: IpAddr,
     ) -> Result<Caller, Denied> {
         let name = sdk.access_key.unwrap_or_default();
-        let caller = self.caller(Origin::of_sdk(code, sdk, peer), name, |account| {
+        let caller = self.caller(RequestOrigin::of_sdk(code, sdk, peer), name, |account| {
             is_signed_by(sdk, account)
         });
         self.require(&caller, []).map(|()| caller)
     }
 
-    /// The sender of a request, whether it may pass or not.
+    /// Identifies the sender of a request, without refusing an unknown account or a wrong signature.
     #[doc(hidden)]
     #[must_use]
     pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
@@ -297,7 +302,7 @@ impl AccessControl {
 
     fn caller(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         name: &str,
         is_signed: impl FnOnce(&Account) -> bool,
     ) -> Caller {
@@ -305,12 +310,12 @@ impl AccessControl {
             Some((name, account)) => Caller {
                 name: name.clone(),
                 origin,
-                proved: is_signed(account).then_some(account.fingerprint),
+                secret_fingerprint: is_signed(account).then_some(account.fingerprint),
             },
             None => Caller {
-                name: shortened(name).into(),
+                name: truncate_name(name).into(),
                 origin,
-                proved: None,
+                secret_fingerprint: None,
             },
         }
     }
@@ -318,7 +323,7 @@ impl AccessControl {
     /// Checks a caller and its rights by the rules that are in force now.
     ///
     /// # Errors
-    /// It lacks a right, or would not be let in any more. The audit log gets a line.
+    /// The caller lacks a right, or its credentials are no longer valid. The audit log gets a line.
     pub fn require<'n>(
         &self,
         caller: &Caller,
@@ -330,7 +335,7 @@ impl AccessControl {
             .map_err(|failure| {
                 let denied = self.denied(&caller.name, caller.origin.code, failure);
                 self.refusals
-                    .of_request(&caller.name, caller.origin, &denied.reason);
+                    .log_request(&caller.name, caller.origin, &denied.reason);
                 denied
             })
     }
@@ -342,13 +347,13 @@ impl AccessControl {
             .is_ok()
     }
 
-    /// Whether a caller would still be let in.
+    /// Whether the caller still passes authentication under the current rules.
     #[must_use]
     pub fn is_valid(&self, caller: &Caller) -> bool {
         self.evaluate_caller(&self.rules.load(), caller, []).is_ok()
     }
 
-    /// Whether a Super user or an admin account has signed a request. No white list or setting stands in for that.
+    /// Whether a Super user or an admin account has signed the request. White lists and exemptions do not apply.
     #[must_use]
     pub fn is_signed_by_admin(&self, request: &Command) -> bool {
         let field = |name| request.ext.get(name).unwrap_or_default();
@@ -372,7 +377,7 @@ impl AccessControl {
     pub fn refuse(&self, caller: &Caller, reason: impl fmt::Display) -> Denied {
         let reason = reason.to_string();
         self.refusals
-            .of_request(&caller.name, caller.origin, &reason);
+            .log_request(&caller.name, caller.origin, &reason);
         Denied {
             code: self.refusal_code(&caller.name),
             reason,
@@ -406,7 +411,7 @@ impl AccessControl {
     ) -> Result<Pass, AclError> {
         let name = caller.access_key.unwrap_or_default();
         // Neither the request code nor the proxy's address is known here.
-        let origin = Origin::of_sdk(0, caller, IpAddr::from([0; 4]));
+        let origin = RequestOrigin::of_sdk(0, caller, IpAddr::from([0; 4]));
         let is_signed = |account: &Account| is_signed_by(caller, account);
         self.evaluate(
             &self.rules.load(),
@@ -423,21 +428,21 @@ impl AccessControl {
         rules: &'a Rules,
         caller: &Caller,
         rights: impl IntoIterator<Item = Right<'n>>,
-    ) -> Result<Pass, Failure<'a>> {
-        let is_signed = |account: &Account| caller.proved == Some(account.fingerprint);
+    ) -> Result<Pass, CheckFailure<'a>> {
+        let is_signed = |account: &Account| caller.secret_fingerprint == Some(account.fingerprint);
         self.evaluate(rules, caller.origin, &caller.name, is_signed, rights)
     }
 
-    /// Every check ends here.
+    /// The core of every check: white lists first, then the signature, then each required right.
     fn evaluate<'a, 'n: 'a>(
         &'a self,
         rules: &'a Rules,
-        origin: Origin,
+        origin: RequestOrigin,
         name: &str,
         is_signed: impl FnOnce(&Account) -> bool,
         rights: impl IntoIterator<Item = Right<'n>>,
-    ) -> Result<Pass, Failure<'a>> {
-        let is_of_sdk = origin.sdk_client.is_some();
+    ) -> Result<Pass, CheckFailure<'a>> {
+        let is_from_sdk = origin.sdk_client.is_some();
         let is_direct = origin.proxied_client().is_none();
         if is_direct && rules.white_list.matches(origin.peer) {
             return Ok(Pass::GlobalWhiteList);
@@ -447,96 +452,100 @@ impl AccessControl {
                 return Ok(Pass::AccountWhiteList);
             }
             Some(account) if account.is_enabled => Ok(&**account),
-            Some(_) => Err(Failure::Disabled),
-            None if name.trim().is_empty() => Err(Failure::NoAccessKey),
-            None => Err(Failure::UnknownAccount),
+            Some(_) => Err(CheckFailure::Disabled),
+            None if name.trim().is_empty() => Err(CheckFailure::NoAccessKey),
+            None => Err(CheckFailure::UnknownAccount),
         };
         let settings = &self.user_settings;
         if settings
             .without_authentication
-            .contains(origin.code, is_of_sdk)
+            .contains(origin.code, is_from_sdk)
         {
             if !settings.authorizes {
                 return Ok(Pass::Signed);
             }
         } else if !is_signed(account?) {
-            return Err(Failure::WrongSignature);
+            return Err(CheckFailure::WrongSignature);
         }
         if settings
             .without_authorization
-            .contains(origin.code, is_of_sdk)
+            .contains(origin.code, is_from_sdk)
         {
             return Ok(Pass::Signed);
         }
-        let addresses = self.addresses_of(origin);
+        let addresses = self.possible_client_addresses(origin);
         for right in rights {
-            let ruling = self.ruling(account?, right, &addresses);
-            if ruling.allows() || right.plain == Plain::Admin && self.is_granted(origin.code, name)
+            let rule = self.deciding_rule(account?, right, &addresses);
+            if rule.allows()
+                || right.plain == PlainRequirement::Admin && self.is_granted(origin.code, name)
             {
                 continue;
             }
-            return Err(match ruling {
-                Ruling::Policies(question, _) => Failure::Lacks(question),
-                _ => Failure::NeedsAdmin,
+            return Err(match rule {
+                DecidingRule::Policies(query, _) => CheckFailure::MissingRight(query),
+                _ => CheckFailure::NeedsAdmin,
             });
         }
         Ok(Pass::Signed)
     }
 
-    pub(super) fn ruling<'a>(
+    pub(super) fn deciding_rule<'a>(
         &'a self,
         account: &'a Account,
         right: Right<'a>,
         addresses: &[IpAddr],
-    ) -> Ruling<'a> {
+    ) -> DecidingRule<'a> {
         let actions = match (&account.plain, right.plain) {
-            (None, _) | (Some(_), Plain::Admin) if account.admin => return Ruling::Admin,
-            (None, _) if !self.user_settings.authorizes => return Ruling::AuthorizationOff,
-            (None, _) if right.actions == Actions::NONE => return Ruling::NotAdmin,
-            (None, _) => right.actions,
-            (Some(_), Plain::Admin) => return Ruling::NotAdmin,
-            // Lists of permissions limit even an admin account.
-            (Some(permissions), _) if account.admin && !permissions.has_lists() => {
-                return Ruling::Admin;
+            (None, _) | (Some(_), PlainRequirement::Admin) if account.admin => {
+                return DecidingRule::Admin;
             }
-            (Some(_), Plain::Permission(Permission::PUB))
+            (None, _) if !self.user_settings.authorizes => return DecidingRule::AuthorizationOff,
+            (None, _) if right.actions == Actions::NONE => return DecidingRule::NotAdmin,
+            (None, _) => right.actions,
+            (Some(_), PlainRequirement::Admin) => return DecidingRule::NotAdmin,
+            // Lists of permissions limit even an admin account.
+            (Some(permissions), _) if account.admin && !permissions.has_named_permissions() => {
+                return DecidingRule::Admin;
+            }
+            (Some(_), PlainRequirement::Permission(Permission::PUB))
                 if right.target == Target::Topic(TRACE_TOPIC) =>
             {
-                return Ruling::TraceTopic;
+                return DecidingRule::TraceTopic;
             }
-            (Some(_), Plain::Permission(permission)) => actions_of(permission),
+            (Some(_), PlainRequirement::Permission(permission)) => actions_of(permission),
         };
         let (kind, name) = match right.target {
-            Target::Topic(name) => (Kind::Topic, name),
-            Target::Group(name) => (Kind::Group, name),
-            Target::Cluster => (Kind::Cluster, &*self.user_settings.cluster),
+            Target::Topic(name) => (ResourceKind::Topic, name),
+            Target::Group(name) => (ResourceKind::Group, name),
+            Target::Cluster => (ResourceKind::Cluster, &*self.user_settings.cluster),
         };
-        let ruling_on = |actions| {
-            let question = Question {
+        let rule_for = |actions| {
+            let query = AccessQuery {
                 kind,
                 name,
                 actions,
             };
-            let (question, found) = account.policies.decide(question, addresses);
-            Ruling::Policies(question, found)
+            let (query, found) = account.policies.decide(query, addresses);
+            DecidingRule::Policies(query, found)
         };
-        let ruling = ruling_on(actions);
+        let rule = rule_for(actions);
         // Routes and commits are parts of sending and consuming, so a Deny of another action must not take them away.
         let is_route_or_commit =
-            actions == Level::Use.actions() || actions == Level::Commit.actions();
-        if ruling.allows() || account.plain.is_some() || !is_route_or_commit {
-            return ruling;
+            actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
+        if rule.allows() || account.plain.is_some() || !is_route_or_commit {
+            return rule;
         }
         [Actions::PUB, Actions::SUB]
             .into_iter()
             .filter(|action| actions.intersects(*action))
-            .map(ruling_on)
-            .find(Ruling::allows)
-            .unwrap_or(ruling)
+            .map(rule_for)
+            .find(DecidingRule::allows)
+            .unwrap_or(rule)
     }
 
-    /// The addresses that the client may have. Any client can pose as a proxy, and name an address that is not its own.
-    fn addresses_of(&self, origin: Origin) -> [IpAddr; 2] {
+    /// The addresses to match policies against. Any client can pose as a proxy and claim a false address, so the peer's
+    /// address is included unless the peer is a trusted proxy.
+    fn possible_client_addresses(&self, origin: RequestOrigin) -> [IpAddr; 2] {
         let mut trusted = self.user_settings.trusted_proxies.iter();
         match origin.proxied_client() {
             Some(client) if trusted.any(|network| network.contains(origin.peer)) => [client; 2],
@@ -545,6 +554,7 @@ impl AccessControl {
         }
     }
 
+    /// Whether the configuration lets the account `name` use this admin-only request code.
     fn is_granted(&self, code: i32, name: &str) -> bool {
         self.grants
             .iter()
@@ -565,7 +575,7 @@ impl AccessControl {
     }
 
     #[cold]
-    fn denied(&self, name: &str, request_code: i32, failure: Failure<'_>) -> Denied {
+    fn denied(&self, name: &str, request_code: i32, failure: CheckFailure<'_>) -> Denied {
         let code = self.refusal_code(name);
         let reason = if code == AclError::CODE {
             failure.to_error(name, request_code).to_string()
@@ -576,7 +586,8 @@ impl AccessControl {
     }
 }
 
-/// The checks for a peer that may have introduced a client, as its gateway.
+/// Variants of the checks for a request that a gateway may have relayed. `gateway_client` is the client address that
+/// the gateway reported.
 pub trait ViaGateway {
     /// As [`AccessControl::authorize`].
     fn authorize_via<'f, 'n, F, I>(
@@ -610,7 +621,7 @@ pub trait ViaGateway {
         F: Fn() -> I,
         I: IntoIterator<Item = (&'f str, &'f str)>;
 
-    /// The sender of a request, whether it may pass or not.
+    /// Identifies the sender of a request, without refusing an unknown account or a wrong signature.
     fn sender_via(&self, command: &Command, source: Source) -> Caller;
 }
 
@@ -667,7 +678,7 @@ impl ViaGateway for AccessControl {
         let rights = admin.into_iter().chain(needs.into_iter().map(right_of));
         self.evaluate(&self.rules.load(), origin, name, is_signed, rights)
             .map_err(|failure| failure.to_error(name, request.code))
-            .inspect_err(|error| self.refusals.of_request(name, origin, &error.to_string()))
+            .inspect_err(|error| self.refusals.log_request(name, origin, &error.to_string()))
     }
 
     fn sender_via(&self, command: &Command, source: Source) -> Caller {
@@ -678,6 +689,6 @@ impl ViaGateway for AccessControl {
             peer: source.peer,
         };
         let (name, is_signed) = request.credentials();
-        self.caller(Origin::new(command.code, source), name, is_signed)
+        self.caller(RequestOrigin::new(command.code, source), name, is_signed)
     }
 }

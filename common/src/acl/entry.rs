@@ -1,4 +1,5 @@
-//! One entry of a policy, and its form in requests (`PolicyEntry` of RocketMQ 5.5).
+//! One entry of an ACL policy, which allows or denies actions on a resource pattern, optionally only for some client
+//! addresses. Also converts entries from and to their wire form (`PolicyEntry` of RocketMQ 5.5).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,28 +10,28 @@ use minimq_protocol::name;
 use super::network::Network;
 use super::right::Actions;
 
-const MOST_NETWORKS: usize = 256;
+const MAX_NETWORKS: usize = 256;
 
 /// The type of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum ResourceKind {
     Topic,
     Group,
     Cluster,
-    /// No request needs a right on one, as in RocketMQ.
+    /// Accepted in entries, but no request needs a right on a namespace, as in RocketMQ.
     Namespace,
 }
 
 /// The resources that an entry covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pattern {
+pub(super) struct ResourcePattern {
     /// `None` covers every type.
-    pub(super) kind: Option<Kind>,
+    pub(super) kind: Option<ResourceKind>,
     pub(super) name: Box<str>,
     pub(super) is_prefix: bool,
 }
 
-/// Deny sorts first, because it wins among equals.
+/// Deny sorts first, because it wins over an Allow for the same pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Decision {
     Deny,
@@ -39,14 +40,18 @@ pub(super) enum Decision {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) pattern: Pattern,
+    pub(super) pattern: ResourcePattern,
     pub(super) actions: Actions,
     pub(super) networks: Vec<Network>,
     pub(super) decision: Decision,
 }
 
-/// The value that `text` names, in any case.
-pub(super) fn one_of<T: Copy>(what: &str, text: &str, known: &[(T, &str)]) -> Result<T, String> {
+/// Looks up `text` in `known`, ignoring case. `what` names the field in the error message.
+pub(super) fn parse_keyword<T: Copy>(
+    what: &str,
+    text: &str,
+    known: &[(T, &str)],
+) -> Result<T, String> {
     let found = known
         .iter()
         .find(|(_, name)| name.eq_ignore_ascii_case(text.trim()));
@@ -59,23 +64,23 @@ pub(super) fn one_of<T: Copy>(what: &str, text: &str, known: &[(T, &str)]) -> Re
     })
 }
 
-/// The reverse of [`one_of`].
-pub(super) fn name_of<T: PartialEq>(value: &T, known: &[(T, &'static str)]) -> &'static str {
+/// The keyword for `value` in `known`: the inverse of `parse_keyword`.
+pub(super) fn keyword_of<T: PartialEq>(value: &T, known: &[(T, &'static str)]) -> &'static str {
     let found = known.iter().find(|(other, _)| other == value);
     found.map_or("", |(_, name)| name)
 }
 
-const KINDS: [(Kind, &str); 4] = [
-    (Kind::Topic, "Topic"),
-    (Kind::Group, "Group"),
-    (Kind::Cluster, "Cluster"),
-    (Kind::Namespace, "Namespace"),
+const KINDS: [(ResourceKind, &str); 4] = [
+    (ResourceKind::Topic, "Topic"),
+    (ResourceKind::Group, "Group"),
+    (ResourceKind::Cluster, "Cluster"),
+    (ResourceKind::Namespace, "Namespace"),
 ];
 const DECISIONS: [(Decision, &str); 2] = [(Decision::Allow, "Allow"), (Decision::Deny, "Deny")];
 const ALL: &str = "All";
 
-impl Pattern {
-    pub(super) fn named(kind: Kind, name: &str) -> Self {
+impl ResourcePattern {
+    pub(super) fn named(kind: ResourceKind, name: &str) -> Self {
         Self {
             kind: Some(kind),
             name: name.into(),
@@ -83,7 +88,7 @@ impl Pattern {
         }
     }
 
-    pub(super) fn all(kind: Option<Kind>) -> Self {
+    pub(super) fn all(kind: Option<ResourceKind>) -> Self {
         Self {
             kind,
             name: "".into(),
@@ -96,17 +101,17 @@ impl Pattern {
         if text == "*" {
             return Ok(Self::all(None));
         }
-        let wrong = || {
+        let invalid = || {
             format!(
                 "`{text:.300}` is no resource: write it as Topic:Orders, Group:billing-*, Cluster:* or *"
             )
         };
-        let (kind, rest) = text.split_once(':').ok_or_else(wrong)?;
-        let kind = one_of("type of resource", kind, &KINDS)?;
+        let (kind, rest) = text.split_once(':').ok_or_else(invalid)?;
+        let kind = parse_keyword("type of resource", kind, &KINDS)?;
         let prefix = rest.strip_suffix('*');
         let name = prefix.unwrap_or(rest);
-        if rest != "*" && !can_exist(kind, name) {
-            return Err(wrong());
+        if rest != "*" && !is_valid_resource_name(kind, name) {
+            return Err(invalid());
         }
         Ok(Self {
             kind: Some(kind),
@@ -115,8 +120,8 @@ impl Pattern {
         })
     }
 
-    pub(super) fn covers(&self, kind: Kind, name: &str) -> bool {
-        if self.kind.is_some_and(|own| own != kind) {
+    pub(super) fn covers(&self, kind: ResourceKind, name: &str) -> bool {
+        if self.kind.is_some_and(|pattern_kind| pattern_kind != kind) {
             return false;
         }
         if self.is_prefix {
@@ -127,21 +132,23 @@ impl Pattern {
     }
 }
 
-/// Whether a resource can have this name. An entry for any other name would never count.
-pub(super) fn can_exist(kind: Kind, name: &str) -> bool {
+/// Whether a resource can have this name. An entry with an invalid name would never match.
+pub(super) fn is_valid_resource_name(kind: ResourceKind, name: &str) -> bool {
     match kind {
-        Kind::Topic | Kind::Group | Kind::Namespace => name::check_group(name).is_ok(),
-        Kind::Cluster => {
+        ResourceKind::Topic | ResourceKind::Group | ResourceKind::Namespace => {
+            name::check_group(name).is_ok()
+        }
+        ResourceKind::Cluster => {
             (1..=name::MAX_GROUP_LEN).contains(&name.len())
                 && !name.contains(|c: char| c == '*' || c.is_control())
         }
     }
 }
 
-impl fmt::Display for Pattern {
+impl fmt::Display for ResourcePattern {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(kind) = &self.kind {
-            write!(out, "{}:{}", name_of(kind, &KINDS), self.name)?;
+            write!(out, "{}:{}", keyword_of(kind, &KINDS), self.name)?;
         }
         out.write_str(if self.is_prefix { "*" } else { "" })
     }
@@ -149,7 +156,7 @@ impl fmt::Display for Pattern {
 
 impl Entry {
     /// An entry for every address.
-    pub(super) fn new(decision: Decision, actions: Actions, pattern: Pattern) -> Self {
+    pub(super) fn new(decision: Decision, actions: Actions, pattern: ResourcePattern) -> Self {
         Self {
             pattern,
             actions,
@@ -159,26 +166,26 @@ impl Entry {
     }
 
     pub(super) fn parse(info: &PolicyEntryInfo) -> Result<Self, String> {
-        let pattern = Pattern::parse(&info.resource)?;
-        let decision = one_of("decision", &info.decision, &DECISIONS)?;
+        let pattern = ResourcePattern::parse(&info.resource)?;
+        let decision = parse_keyword("decision", &info.decision, &DECISIONS)?;
         let known = [&Actions::NAMED[..], &[(Actions::ALL, ALL)]].concat();
         let mut actions = Actions::NONE;
         for action in &info.actions {
-            actions = actions | one_of("action", action, &known)?;
+            actions = actions | parse_keyword("action", action, &known)?;
         }
         if actions == Actions::NONE {
             return Err(format!(
                 "the entry for {pattern} needs an action, such as Pub, Sub or All"
             ));
         }
-        if pattern.kind == Some(Kind::Namespace) && decision == Decision::Deny {
+        if pattern.kind == Some(ResourceKind::Namespace) && decision == Decision::Deny {
             return Err(format!(
                 "Deny on {pattern} would stop no request: deny Topic:NAMESPACE%* and Group:NAMESPACE%*"
             ));
         }
-        if info.source_ips.len() > MOST_NETWORKS {
+        if info.source_ips.len() > MAX_NETWORKS {
             return Err(format!(
-                "an entry has at most {MOST_NETWORKS} addresses: use CIDR blocks"
+                "an entry has at most {MAX_NETWORKS} addresses: use CIDR blocks"
             ));
         }
         let networks = info.source_ips.iter().map(|text| Network::parse(text));
@@ -190,7 +197,7 @@ impl Entry {
         })
     }
 
-    pub(super) fn info(&self) -> PolicyEntryInfo {
+    pub(super) fn to_info(&self) -> PolicyEntryInfo {
         let mut info = PolicyEntryInfo::default();
         info.resource = self.pattern.to_string();
         info.actions = if self.actions == Actions::ALL {
@@ -199,12 +206,13 @@ impl Entry {
             self.actions.names().map(str::to_owned).collect()
         };
         info.source_ips = self.networks.iter().map(Network::to_string).collect();
-        info.decision = name_of(&self.decision, &DECISIONS).to_owned();
+        info.decision = keyword_of(&self.decision, &DECISIONS).to_owned();
         info
     }
 
-    /// Whether it counts for a client that has one of these addresses. The doubt goes against the client.
-    pub(super) fn counts_for(&self, addresses: &[IpAddr]) -> bool {
+    /// Whether this entry applies to a client whose real address is one of `addresses`. To fail closed, an Allow must
+    /// cover all of them, and a Deny only one.
+    pub(super) fn applies_to(&self, addresses: &[IpAddr]) -> bool {
         if self.networks.is_empty() {
             return true;
         }
@@ -222,7 +230,7 @@ impl Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let info = self.info();
+        let info = self.to_info();
         write!(
             out,
             "{} {} on {}",

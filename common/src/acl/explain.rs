@@ -1,4 +1,5 @@
-//! `mqadmin aclCheck`: whether an account may do something, and by which rule.
+//! The server side of `mqadmin aclCheck`: reports whether an account may perform an action, and which rule decides
+//! that. A "plain" account is one of `plain_acl.yml`, as opposed to a user of ACL 2.0.
 
 use std::net::IpAddr;
 
@@ -6,23 +7,26 @@ use minimq_protocol::body::AccessVerdict;
 use minimq_protocol::header::CheckAccessRequest;
 
 use super::AccessControl;
-use super::check::Ruling;
-use super::entry::{Kind, Pattern, name_of, one_of};
+use super::check::DecidingRule;
+use super::entry::{ResourceKind, ResourcePattern, keyword_of, parse_keyword};
 use super::level::is_internal_topic;
 use super::permission::Permission;
 use super::policy::POLICY_TYPES;
-use super::right::{Actions, Plain, Right, Target};
+use super::right::{Actions, PlainRequirement, Right, Target};
 use super::rules::Account;
 
 impl AccessControl {
-    /// Judges an action as if the account had signed a request for it.
+    /// Evaluates an action as if the account had signed a request for it.
     ///
     /// # Errors
-    /// The action, resource or address cannot be read.
-    pub fn explain(&self, asked: &CheckAccessRequest<'_>) -> Result<AccessVerdict, String> {
-        let pattern = Pattern::parse(asked.resource)?;
-        let right = self.right_for(one_of("action", asked.action, &Actions::NAMED)?, &pattern)?;
-        let address = asked.source_ip.map(str::parse::<IpAddr>).transpose();
+    /// The action, resource or address is invalid.
+    pub fn explain(&self, request: &CheckAccessRequest<'_>) -> Result<AccessVerdict, String> {
+        let pattern = ResourcePattern::parse(request.resource)?;
+        let right = self.right_for(
+            parse_keyword("action", request.action, &Actions::NAMED)?,
+            &pattern,
+        )?;
+        let address = request.source_ip.map(str::parse::<IpAddr>).transpose();
         let address = address.map_err(|_| "sourceIp is wrong: expected one IP address")?;
         let rules = self.rules.load();
         if address.is_some_and(|address| rules.white_list.matches(address)) {
@@ -31,7 +35,7 @@ impl AccessControl {
                 "the address is in globalWhiteRemoteAddresses",
             ));
         }
-        let name = asked.username;
+        let name = request.username;
         let account = rules
             .accounts
             .get(name)
@@ -48,27 +52,37 @@ impl AccessControl {
                 "the address is in the account's whiteRemoteAddress",
             ));
         }
-        let ruling = self.ruling(account, right, address.as_slice());
-        let mut rule = describe(account, &ruling);
-        if let Ruling::Policies(question, _) = ruling
+        let deciding_rule = self.deciding_rule(account, right, address.as_slice());
+        let mut rule = describe(account, &deciding_rule);
+        if let DecidingRule::Policies(query, _) = deciding_rule
             && address.is_none()
             && account.policies.entries().any(|entry| {
-                !entry.networks.is_empty() && entry.pattern.covers(question.kind, question.name)
+                !entry.networks.is_empty() && entry.pattern.covers(query.kind, query.name)
             })
         {
             rule.push_str("; entries with addresses count only if you give --sourceIp");
         }
-        Ok(verdict(ruling.allows(), &rule))
+        Ok(verdict(deciding_rule.allows(), &rule))
     }
 
-    fn right_for<'p>(&self, actions: Actions, pattern: &'p Pattern) -> Result<Right<'p>, String> {
+    fn right_for<'p>(
+        &self,
+        actions: Actions,
+        pattern: &'p ResourcePattern,
+    ) -> Result<Right<'p>, String> {
         let cluster = &self.user_settings.cluster;
         let target = match pattern.kind.filter(|_| !pattern.is_prefix) {
-            Some(Kind::Topic) if is_internal_topic(&pattern.name) => return Ok(Right::ADMIN),
-            Some(Kind::Topic) => Target::Topic(&pattern.name),
-            Some(Kind::Group) => Target::Group(&pattern.name),
-            Some(Kind::Cluster) if !self.has_users || *pattern.name == **cluster => Target::Cluster,
-            Some(Kind::Cluster) => return Err(format!("this broker belongs to Cluster:{cluster}")),
+            Some(ResourceKind::Topic) if is_internal_topic(&pattern.name) => {
+                return Ok(Right::ADMIN);
+            }
+            Some(ResourceKind::Topic) => Target::Topic(&pattern.name),
+            Some(ResourceKind::Group) => Target::Group(&pattern.name),
+            Some(ResourceKind::Cluster) if !self.has_users || *pattern.name == **cluster => {
+                Target::Cluster
+            }
+            Some(ResourceKind::Cluster) => {
+                return Err(format!("this broker belongs to Cluster:{cluster}"));
+            }
             _ => {
                 return Err(format!(
                     "{pattern} is not one topic, group or cluster: name one, as in Topic:Orders"
@@ -76,11 +90,15 @@ impl AccessControl {
             }
         };
         let plain = match (target, actions) {
-            (Target::Cluster, _) => Plain::Admin,
-            (_, Actions::PUB) => Plain::Permission(Permission::PUB),
-            (Target::Topic(_), Actions::GET | Actions::LIST) => Plain::Permission(Permission::ANY),
-            (_, Actions::SUB | Actions::GET | Actions::LIST) => Plain::Permission(Permission::SUB),
-            _ => Plain::Admin,
+            (Target::Cluster, _) => PlainRequirement::Admin,
+            (_, Actions::PUB) => PlainRequirement::Permission(Permission::PUB),
+            (Target::Topic(_), Actions::GET | Actions::LIST) => {
+                PlainRequirement::Permission(Permission::ANY)
+            }
+            (_, Actions::SUB | Actions::GET | Actions::LIST) => {
+                PlainRequirement::Permission(Permission::SUB)
+            }
+            _ => PlainRequirement::Admin,
         };
         Ok(Right {
             target,
@@ -90,23 +108,23 @@ impl AccessControl {
     }
 }
 
-fn describe(account: &Account, ruling: &Ruling<'_>) -> String {
+fn describe(account: &Account, deciding_rule: &DecidingRule<'_>) -> String {
     let is_plain = account.plain.is_some();
-    match ruling {
-        Ruling::Admin if is_plain => "it is an admin account".to_owned(),
-        Ruling::Admin => "it is a Super user".to_owned(),
-        Ruling::NotAdmin if is_plain => "this needs an admin account".to_owned(),
-        Ruling::NotAdmin => "this needs a Super user".to_owned(),
-        Ruling::AuthorizationOff => "authorizationEnabled=false".to_owned(),
-        Ruling::TraceTopic => "every account may send traces".to_owned(),
-        Ruling::Policies(question, found) => match (&account.plain, found) {
-            (Some(permissions), _) => permissions.line_for(question.kind, question.name),
+    match deciding_rule {
+        DecidingRule::Admin if is_plain => "it is an admin account".to_owned(),
+        DecidingRule::Admin => "it is a Super user".to_owned(),
+        DecidingRule::NotAdmin if is_plain => "this needs an admin account".to_owned(),
+        DecidingRule::NotAdmin => "this needs a Super user".to_owned(),
+        DecidingRule::AuthorizationOff => "authorizationEnabled=false".to_owned(),
+        DecidingRule::TraceTopic => "every account may send traces".to_owned(),
+        DecidingRule::Policies(query, found) => match (&account.plain, found) {
+            (Some(permissions), _) => permissions.line_for(query.kind, query.name),
             (None, Some((policy, entry))) => {
-                format!("{} entry: {entry}", name_of(policy, &POLICY_TYPES))
+                format!("{} entry: {entry}", keyword_of(policy, &POLICY_TYPES))
             }
             (None, None) => format!(
                 "no entry fits {}",
-                Pattern::named(question.kind, question.name)
+                ResourcePattern::named(query.kind, query.name)
             ),
         },
     }

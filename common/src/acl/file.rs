@@ -44,7 +44,7 @@ pub struct DataVersion {
 /// An account as it is written in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct AccountText {
+pub(super) struct RawAccount {
     pub(super) access_key: Option<String>,
     pub(super) secret_key: Option<Secret>,
     pub(super) white_remote_address: Option<String>,
@@ -56,9 +56,9 @@ pub(super) struct AccountText {
     pub(super) group_perms: Option<Vec<String>>,
 }
 
-impl AccountText {
-    /// Whether it is an administrator. Accepts the words that RocketMQ accepts: it reads YAML 1.1, where `yes` and
-    /// `on` mean true. `None` for any other word.
+impl RawAccount {
+    /// Whether the account is an administrator. Accepts the words that RocketMQ accepts, which reads YAML 1.1, where
+    /// `yes` and `on` mean true. Returns `None` for any other word.
     pub(super) fn is_admin(&self) -> Option<bool> {
         let word = self.admin.as_deref().unwrap_or_default();
         match word.to_ascii_lowercase().as_str() {
@@ -69,16 +69,16 @@ impl AccountText {
     }
 }
 
-/// A whole file.
+/// The content of a whole ACL file, before validation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct FileText {
+pub(super) struct RawAclFile {
     global_white_remote_addresses: Option<Vec<String>>,
-    accounts: Option<Vec<AccountText>>,
+    accounts: Option<Vec<RawAccount>>,
     data_version: Option<Vec<DataVersion>>,
 }
 
-impl FileText {
+impl RawAclFile {
     /// Reads a file. `None`: it is empty or has only comments.
     pub(super) fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
         // Scalars are read as text, so that a numeric secret keeps its spelling.
@@ -102,7 +102,7 @@ impl FileText {
             .unwrap_or_default()
     }
 
-    pub(super) fn accounts(&self) -> &[AccountText] {
+    pub(super) fn accounts(&self) -> &[RawAccount] {
         self.accounts.as_deref().unwrap_or_default()
     }
 
@@ -113,7 +113,8 @@ impl FileText {
     }
 }
 
-/// A change of an account by request 50; fields that are `None` stay as they are.
+/// A change of an account, as requested by `UPDATE_AND_CREATE_ACL_CONFIG` (code 50). Fields that are `None` stay as
+/// they are.
 #[derive(Debug, Clone, Default)]
 pub struct AccountUpdate {
     /// The account.
@@ -134,15 +135,15 @@ pub struct AccountUpdate {
     pub group_perms: Option<Vec<String>>,
 }
 
-/// A file that is being changed.
-pub(super) struct Document {
+/// An ACL file as a generic YAML tree, so that edits preserve unknown fields.
+pub(super) struct EditableAclFile {
     root: Mapping,
     version: Option<DataVersion>,
 }
 
-impl Document {
+impl EditableAclFile {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = FileText::parse(bytes)?.unwrap_or_default();
+        let text = RawAclFile::parse(bytes)?.unwrap_or_default();
         let root = serde_yaml_ng::from_slice::<Option<Mapping>>(bytes)
             .map_err(|error| error.to_string())?;
         let mut document = Self {
@@ -178,17 +179,17 @@ impl Document {
         let Some(accounts) = self.accounts() else {
             return;
         };
-        let place = match accounts
+        let index = match accounts
             .iter()
             .position(|account| has_key(account, &update.access_key))
         {
-            Some(place) => place,
+            Some(index) => index,
             None => {
                 accounts.push(Value::Mapping(Mapping::new()));
                 accounts.len() - 1
             }
         };
-        let Some(Value::Mapping(account)) = accounts.get_mut(place) else {
+        let Some(Value::Mapping(account)) = accounts.get_mut(index) else {
             return;
         };
         put(account, ACCESS_KEY, update.access_key.as_str());

@@ -1,4 +1,5 @@
-//! The ACL files: finds and reads them, notices changes, and applies changes that clients request.
+//! The set of YAML files with ACL accounts: `plain_acl.yml`, and an optional folder with more. Finds and reads the
+//! files, polls them for changes, and writes the changes that admin requests ask for.
 
 use std::collections::HashMap;
 use std::fs;
@@ -6,8 +7,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::file::{AccountUpdate, DataVersion, Document, FileText};
-use super::rules::{Rules, check_item, check_length};
+use super::file::{AccountUpdate, DataVersion, EditableAclFile, RawAclFile};
+use super::rules::{Rules, check_length, check_permission_item};
 use super::{AddressList, Permission};
 use crate::atomic_file::{AtomicFileError, write_private_with_backup};
 use crate::clock::Clock;
@@ -64,36 +65,36 @@ pub enum Poll {
     Kept,
 }
 
-pub(super) struct Files {
+pub(super) struct AccountFiles {
     default_file: PathBuf,
     folder: Option<PathBuf>,
-    loaded: Vec<Loaded>,
-    /// Errors that were already logged, by file, each with the state of the file at that time.
-    complained: HashMap<PathBuf, Option<Stamp>>,
-    fault: Option<String>,
+    loaded: Vec<LoadedFile>,
+    /// The files whose error has been logged, each with its stamp at that time.
+    logged_errors: HashMap<PathBuf, Option<FileStamp>>,
+    last_error: Option<String>,
     clock: Clock,
 }
 
 #[derive(Clone)]
-struct Loaded {
+struct LoadedFile {
     path: PathBuf,
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     content: Vec<u8>,
-    text: FileText,
+    parsed: RawAclFile,
     read_at_ms: i64,
 }
 
-/// Differs after every change of a file. Includes the change time, because a copy may preserve an old modification
-/// time.
+/// File metadata that differs after every change of the file. Includes the ctime, because a copy may preserve an old
+/// mtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FileStamp {
     inode: u64,
     size: u64,
     modified: (i64, i64),
     changed: (i64, i64),
 }
 
-impl Stamp {
+impl FileStamp {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
         let meta = fs::metadata(path)?;
         Ok(Self {
@@ -105,7 +106,7 @@ impl Stamp {
     }
 }
 
-impl Files {
+impl AccountFiles {
     /// Creates the default file if it is missing.
     pub(super) fn create(default_file: &Path) -> Result<(), AclFileError> {
         if !default_file.exists() {
@@ -128,8 +129,8 @@ impl Files {
             default_file,
             folder,
             loaded: Vec::new(),
-            complained: HashMap::new(),
-            fault: None,
+            logged_errors: HashMap::new(),
+            last_error: None,
             clock,
         };
         for path in files.paths()? {
@@ -137,35 +138,37 @@ impl Files {
                 continue;
             }
             let loaded = files.read(&path)?;
-            if loaded.text == FileText::default() {
+            if loaded.parsed == RawAclFile::default() {
                 tracing::warn!("{} is empty", path.display());
             }
             files.loaded.push(loaded);
         }
-        let rules = files.rules(&files.loaded).map_err(AclFileError::Wrong)?;
+        let rules = files
+            .compile_rules(&files.loaded)
+            .map_err(AclFileError::Wrong)?;
         Ok((files, rules))
     }
 
-    /// Checks all files. The caller must put the returned rules in force.
+    /// Rereads the files that have changed. If new rules are returned, the caller must activate them.
     pub(super) fn poll(&mut self) -> (Poll, Option<Rules>) {
         let paths = match self.paths() {
             Ok(paths) => paths,
             Err(error) => {
                 let folder = self.folder.clone().unwrap_or_default();
-                self.complain(&folder, None, error.to_string());
+                self.record_error(&folder, None, error.to_string());
                 return (Poll::Kept, None);
             }
         };
-        self.fault = None;
+        self.last_error = None;
         let mut candidate = Vec::with_capacity(paths.len());
-        let mut kept = false;
+        let mut kept_old_rules = false;
         for path in paths {
             let old = self
                 .loaded
                 .iter()
                 .find(|loaded| loaded.path == path)
                 .cloned();
-            let stamp = Stamp::of(&path).ok();
+            let stamp = FileStamp::of(&path).ok();
             if let Some(old) = &old
                 && stamp.is_some()
                 && old.stamp == stamp
@@ -173,45 +176,59 @@ impl Files {
                 candidate.push(old.clone());
                 continue;
             }
-            match self.read_usable(&path, old.as_ref()) {
+            match self.read_and_validate(&path, old.as_ref()) {
                 Ok(new) => {
-                    self.complained.remove(&path);
+                    self.logged_errors.remove(&path);
                     candidate.push(new);
                 }
-                Err(fault) => {
-                    kept = true;
-                    self.complain(&path, stamp, fault);
+                Err(error) => {
+                    kept_old_rules = true;
+                    self.record_error(&path, stamp, error);
                     candidate.extend(old);
                 }
             }
         }
-        let key = |loaded: &Loaded| (loaded.path.clone(), loaded.content.clone());
+        let key = |loaded: &LoadedFile| (loaded.path.clone(), loaded.content.clone());
         let changed = candidate.iter().map(key).ne(self.loaded.iter().map(key));
         // Take the new state even if the content is the same, because the stamps have changed.
         self.loaded = candidate;
         if !changed {
-            return (if kept { Poll::Kept } else { Poll::Unchanged }, None);
+            return (
+                if kept_old_rules {
+                    Poll::Kept
+                } else {
+                    Poll::Unchanged
+                },
+                None,
+            );
         }
-        match self.rules(&self.loaded) {
+        match self.compile_rules(&self.loaded) {
             Ok(rules) => {
                 tracing::info!(
                     accounts = rules.accounts.len(),
                     "access control: new rules are in force"
                 );
-                (if kept { Poll::Kept } else { Poll::Reloaded }, Some(rules))
+                (
+                    if kept_old_rules {
+                        Poll::Kept
+                    } else {
+                        Poll::Reloaded
+                    },
+                    Some(rules),
+                )
             }
             // Each file is correct by itself and files cannot contradict each other, so this does not happen.
-            Err(fault) => {
+            Err(error) => {
                 let path = self.default_file.clone();
-                self.complain(&path, None, fault);
+                self.record_error(&path, None, error);
                 (Poll::Kept, None)
             }
         }
     }
 
     /// The error that the last check found.
-    pub(super) fn fault(&self) -> Option<&str> {
-        self.fault.as_deref()
+    pub(super) fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
     }
 
     pub(super) fn update_account(&mut self, update: &AccountUpdate) -> Result<Rules, AclFileError> {
@@ -241,25 +258,26 @@ impl Files {
             ("groupPerms", &update.group_perms),
         ] {
             for item in items.iter().flatten() {
-                check_item(item).map_err(|error| refused(format!("{field}: {error}")))?;
+                check_permission_item(item)
+                    .map_err(|error| refused(format!("{field}: {error}")))?;
             }
         }
-        let place = self.files_with(&update.access_key).next();
-        if place.is_none() && update.secret_key.is_none() {
+        let index = self.files_with_account(&update.access_key).next();
+        if index.is_none() && update.secret_key.is_none() {
             return Err(refused("a new account needs a secretKey".into()));
         }
-        let place = place.or_else(|| self.place(&self.default_file));
-        self.change(place, |document| document.put_account(update))
+        let index = index.or_else(|| self.index_of(&self.default_file));
+        self.change(index, |document| document.put_account(update))
     }
 
-    /// Removes the account from every file, last from the one whose entry is in force: another entry must not come
-    /// into force meanwhile.
+    /// Removes the account from every file. The first file's entry shadows the others, so it is removed last: otherwise
+    /// a shadowed entry would become active in between.
     pub(super) fn delete_account(&mut self, access_key: &str) -> Result<Rules, AclFileError> {
-        let mut places: Vec<usize> = self.files_with(access_key).collect();
-        let first = (!places.is_empty()).then(|| places.remove(0));
+        let mut indexes: Vec<usize> = self.files_with_account(access_key).collect();
+        let first = (!indexes.is_empty()).then(|| indexes.remove(0));
         let first = first.ok_or_else(|| AclFileError::NoAccount(access_key.to_owned()))?;
-        for place in places.into_iter().rev() {
-            self.change(Some(place), |document| document.remove_account(access_key))?;
+        for index in indexes.into_iter().rev() {
+            self.change(Some(index), |document| document.remove_account(access_key))?;
         }
         self.change(Some(first), |document| document.remove_account(access_key))
     }
@@ -277,12 +295,12 @@ impl Files {
             None | Some("") => self.default_file.clone(),
             Some(path) => PathBuf::from(path),
         };
-        let place = self.place(&path).ok_or(AclFileError::NoFile(path))?;
-        self.change(Some(place), |document| document.set_white_list(addresses))
+        let index = self.index_of(&path).ok_or(AclFileError::NoFile(path))?;
+        self.change(Some(index), |document| document.set_white_list(addresses))
     }
 
     pub(super) fn versions(&self) -> Vec<FileVersion> {
-        let fresh = |loaded: &Loaded| DataVersion {
+        let initial_version = |loaded: &LoadedFile| DataVersion {
             timestamp: loaded.read_at_ms,
             counter: 0,
         };
@@ -290,35 +308,41 @@ impl Files {
             .iter()
             .map(|loaded| FileVersion {
                 path: loaded.path.clone(),
-                version: loaded.text.data_version().unwrap_or_else(|| fresh(loaded)),
+                version: loaded
+                    .parsed
+                    .data_version()
+                    .unwrap_or_else(|| initial_version(loaded)),
             })
             .collect()
     }
 
-    /// Changes one file. Writes nothing if the result would be wrong.
+    /// Edits the file at `index` in `loaded`, and returns the new rules. Writes nothing if the result would be invalid.
     fn change(
         &mut self,
-        place: Option<usize>,
-        change: impl FnOnce(&mut Document),
+        index: Option<usize>,
+        change: impl FnOnce(&mut EditableAclFile),
     ) -> Result<Rules, AclFileError> {
         let missing = || AclFileError::NoFile(self.default_file.clone());
         let mut candidate = self.loaded.clone();
-        let loaded = place
-            .and_then(|place| candidate.get_mut(place))
+        let loaded = index
+            .and_then(|index| candidate.get_mut(index))
             .ok_or_else(missing)?;
-        let mut document = Document::parse(&loaded.content).map_err(AclFileError::Refused)?;
+        let mut document =
+            EditableAclFile::parse(&loaded.content).map_err(AclFileError::Refused)?;
         change(&mut document);
         loaded.content = document
             .into_bytes(self.clock.now_ms())
             .map_err(AclFileError::Refused)?;
-        loaded.text = FileText::parse(&loaded.content)
+        loaded.parsed = RawAclFile::parse(&loaded.content)
             .map_err(AclFileError::Refused)?
             .unwrap_or_default();
         let (path, content) = (loaded.path.clone(), loaded.content.clone());
-        let rules = self.rules(&candidate).map_err(AclFileError::Refused)?;
+        let rules = self
+            .compile_rules(&candidate)
+            .map_err(AclFileError::Refused)?;
         write_private_with_backup(&path, &content)?;
         if let Some(loaded) = candidate.iter_mut().find(|loaded| loaded.path == path) {
-            loaded.stamp = Stamp::of(&path).ok();
+            loaded.stamp = FileStamp::of(&path).ok();
         }
         self.loaded = candidate;
         Ok(rules)
@@ -330,7 +354,7 @@ impl Files {
         if let Some(folder) = &self.folder
             && folder.is_dir()
         {
-            collect(folder, MAX_DEPTH, &mut paths)?;
+            collect_yaml_files(folder, MAX_DEPTH, &mut paths)?;
         }
         paths.sort();
         paths.retain(|path| *path != self.default_file);
@@ -338,78 +362,89 @@ impl Files {
         Ok(paths)
     }
 
-    fn read(&self, path: &Path) -> Result<Loaded, AclFileError> {
+    fn read(&self, path: &Path) -> Result<LoadedFile, AclFileError> {
         let unreadable = |source| AclFileError::Unreadable {
             path: path.into(),
             source,
         };
-        let stamp = Stamp::of(path).map_err(unreadable)?;
+        let stamp = FileStamp::of(path).map_err(unreadable)?;
         let wrong = |error: String| AclFileError::Wrong(format!("{}: {error}", path.display()));
         let bytes = fs::read(path).map_err(unreadable)?;
         let content = user_text::read(&bytes).map_err(|error| wrong(error.to_string()))?;
         let content = content.into_owned().into_bytes();
-        let text = FileText::parse(&content)
+        let parsed = RawAclFile::parse(&content)
             .map_err(wrong)?
             .unwrap_or_default();
-        Ok(Loaded {
+        Ok(LoadedFile {
             path: path.into(),
             stamp: Some(stamp),
             content,
-            text,
+            parsed,
             read_at_ms: self.clock.now_ms(),
         })
     }
 
     /// Reads a changed file, and refuses it if it is not complete.
-    fn read_usable(&self, path: &Path, old: Option<&Loaded>) -> Result<Loaded, String> {
+    fn read_and_validate(
+        &self,
+        path: &Path,
+        old: Option<&LoadedFile>,
+    ) -> Result<LoadedFile, String> {
         let new = self.read(path).map_err(|error| error.to_string())?;
-        if Stamp::of(path).ok() != new.stamp {
+        if FileStamp::of(path).ok() != new.stamp {
             return Err(format!("{} is being written right now", path.display()));
         }
-        let had_something = old.is_some_and(|old| old.text != FileText::default());
-        if had_something && new.text == FileText::default() {
+        let had_content = old.is_some_and(|old| old.parsed != RawAclFile::default());
+        if had_content && new.parsed == RawAclFile::default() {
             return Err(format!("{} became empty", path.display()));
         }
-        Rules::of([(path, &new.text)], |_| {})?;
+        Rules::compile([(path, &new.parsed)], |_| {})?;
         Ok(new)
     }
 
-    fn rules<'a>(&self, files: impl IntoIterator<Item = &'a Loaded>) -> Result<Rules, String> {
+    fn compile_rules<'a>(
+        &self,
+        files: impl IntoIterator<Item = &'a LoadedFile>,
+    ) -> Result<Rules, String> {
         let files = files
             .into_iter()
-            .map(|loaded| (loaded.path.as_path(), &loaded.text));
-        Rules::of(files, |warning| tracing::warn!("access control: {warning}"))
+            .map(|loaded| (loaded.path.as_path(), &loaded.parsed));
+        Rules::compile(files, |warning| tracing::warn!("access control: {warning}"))
     }
 
     /// Logs an error once for each state of the file.
-    fn complain(&mut self, path: &Path, stamp: Option<Stamp>, fault: String) {
-        if self.complained.get(path) != Some(&stamp) {
-            tracing::error!("access control: the rules of before stay in force: {fault}");
-            self.complained.insert(path.into(), stamp);
+    fn record_error(&mut self, path: &Path, stamp: Option<FileStamp>, error: String) {
+        if self.logged_errors.get(path) != Some(&stamp) {
+            tracing::error!("access control: the rules of before stay in force: {error}");
+            self.logged_errors.insert(path.into(), stamp);
         }
-        self.fault = Some(fault);
+        self.last_error = Some(error);
     }
 
-    fn files_with<'a>(&'a self, access_key: &'a str) -> impl Iterator<Item = usize> + 'a {
-        let has_it = move |loaded: &Loaded| {
+    fn files_with_account<'a>(&'a self, access_key: &'a str) -> impl Iterator<Item = usize> + 'a {
+        let has_account = move |loaded: &LoadedFile| {
             loaded
-                .text
+                .parsed
                 .accounts()
                 .iter()
                 .any(|account| account.access_key.as_deref() == Some(access_key))
         };
-        (0..self.loaded.len()).filter(move |&place| self.loaded.get(place).is_some_and(has_it))
+        (0..self.loaded.len()).filter(move |&index| self.loaded.get(index).is_some_and(has_account))
     }
 
-    fn place(&self, path: &Path) -> Option<usize> {
-        let wanted = fs::canonicalize(path).ok()?;
+    fn index_of(&self, path: &Path) -> Option<usize> {
+        let canonical = fs::canonicalize(path).ok()?;
         self.loaded
             .iter()
-            .position(|loaded| fs::canonicalize(&loaded.path).is_ok_and(|known| known == wanted))
+            .position(|loaded| fs::canonicalize(&loaded.path).is_ok_and(|known| known == canonical))
     }
 }
 
-fn collect(folder: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), AclFileError> {
+fn collect_yaml_files(
+    folder: &Path,
+    depth: usize,
+    paths: &mut Vec<PathBuf>,
+) -> Result<(), AclFileError> {
     let unreadable = |source| AclFileError::Unreadable {
         path: folder.into(),
         source,
@@ -418,7 +453,7 @@ fn collect(folder: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
         let path = entry.map_err(unreadable)?.path();
         if path.is_dir() {
             if depth > 0 {
-                collect(&path, depth - 1, paths)?;
+                collect_yaml_files(&path, depth - 1, paths)?;
             }
         } else if path
             .extension()

@@ -1,14 +1,15 @@
-//! The rights that the table of needs names, and what each means for both kinds of accounts.
+//! The access levels that a request can require on a topic, a group or the cluster. Each level maps to actions for a
+//! user of ACL 2.0, and to a permission for a "plain" account of `plain_acl.yml`.
 
 use minimq_protocol::name;
 
 use super::permission::Permission;
-use super::right::{Actions, Plain, Right, Target};
+use super::right::{Actions, PlainRequirement, Right, Target};
 
-/// A right without its resource.
+/// A kind of access. Combined with a resource, it makes a `Right`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Level {
-    /// To send, and to end what was sent.
+pub enum AccessLevel {
+    /// To send messages, end their transactions, or recall them.
     Send,
     /// To get messages as a member of a group.
     Consume,
@@ -16,10 +17,10 @@ pub enum Level {
     Use,
     /// To commit offsets.
     Commit,
-    /// To look at messages.
+    /// To look up messages without consuming them.
     Read,
-    /// To see figures and settings.
-    See,
+    /// To see stats and settings.
+    Describe,
     /// To see an entry in the list of topics or groups.
     List,
     /// To see what belongs to other accounts.
@@ -30,12 +31,12 @@ pub enum Level {
     Update,
     /// To delete a topic or group.
     Delete,
-    /// What no policy can grant.
+    /// Reserved for administrators: no policy can grant this level.
     Admin,
 }
 
-impl Level {
-    /// A user of ACL 2.0 needs one of these.
+impl AccessLevel {
+    /// The actions that satisfy this level. A user of ACL 2.0 needs any one of them.
     #[must_use]
     pub const fn actions(self) -> Actions {
         match self {
@@ -43,7 +44,7 @@ impl Level {
             Self::Consume => Actions::SUB,
             Self::Use => Actions::PUB.or(Actions::SUB),
             Self::Commit => Actions::SUB.or(Actions::UPDATE),
-            Self::Read | Self::See => Actions::SUB.or(Actions::GET),
+            Self::Read | Self::Describe => Actions::SUB.or(Actions::GET),
             Self::List => Actions::SUB.or(Actions::GET).or(Actions::LIST),
             Self::Inspect => Actions::GET,
             Self::Create => Actions::CREATE,
@@ -55,18 +56,22 @@ impl Level {
 
     /// What an account of `plain_acl.yml` needs on a topic.
     #[must_use]
-    pub const fn plain(self) -> Plain {
+    pub const fn plain(self) -> PlainRequirement {
         match self {
-            Self::Send => Plain::Permission(Permission::PUB),
-            Self::Consume | Self::Commit | Self::Read => Plain::Permission(Permission::SUB),
-            Self::Use | Self::See | Self::List => Plain::Permission(Permission::ANY),
+            Self::Send => PlainRequirement::Permission(Permission::PUB),
+            Self::Consume | Self::Commit | Self::Read => {
+                PlainRequirement::Permission(Permission::SUB)
+            }
+            Self::Use | Self::Describe | Self::List => {
+                PlainRequirement::Permission(Permission::ANY)
+            }
             Self::Inspect | Self::Create | Self::Update | Self::Delete | Self::Admin => {
-                Plain::Admin
+                PlainRequirement::Admin
             }
         }
     }
 
-    /// This right on a topic. An internal topic needs an admin.
+    /// The right to this level on a topic. An internal topic always needs an admin.
     #[must_use]
     #[inline]
     pub fn on_topic(self, topic: &str) -> Right<'_> {
@@ -81,12 +86,12 @@ impl Level {
         }
     }
 
-    /// This right on a consumer group, for which PUB means nothing.
+    /// The right to this level on a consumer group. PUB has no meaning for groups, so plain accounts need SUB instead.
     #[must_use]
     pub const fn on_group(self, group: &str) -> Right<'_> {
         let plain = match self.plain() {
-            Plain::Permission(_) => Plain::Permission(Permission::SUB),
-            Plain::Admin => Plain::Admin,
+            PlainRequirement::Permission(_) => PlainRequirement::Permission(Permission::SUB),
+            PlainRequirement::Admin => PlainRequirement::Admin,
         };
         Right {
             target: Target::Group(group),
@@ -95,13 +100,13 @@ impl Level {
         }
     }
 
-    /// This right on a topic, and on a group.
+    /// The rights to this level on a topic and on a group.
     #[must_use]
     pub fn on_both<'a>(self, group: &'a str, topic: &'a str) -> [Right<'a>; 2] {
         [self.on_topic(topic), self.on_group(group)]
     }
 
-    /// This right on the cluster.
+    /// The right to this level on the cluster.
     #[must_use]
     pub const fn on_cluster(self) -> Right<'static> {
         Right {
@@ -112,7 +117,8 @@ impl Level {
     }
 }
 
-/// Whether the broker keeps records of all accounts in a topic. The topic for self tests is empty, and filter servers pull from it.
+/// Whether `topic` is a system topic in which the broker keeps messages of all accounts. The self-test topic is exempt:
+/// it is empty, and filter servers pull from it.
 #[must_use]
 #[inline]
 pub(super) fn is_internal_topic(topic: &str) -> bool {
@@ -121,6 +127,6 @@ pub(super) fn is_internal_topic(topic: &str) -> bool {
 
 /// Whether a topic has the retries or dead letters of a group, which come from other topics.
 #[must_use]
-pub fn is_topic_of_group(topic: &str) -> bool {
+pub fn is_retry_or_dlq_topic(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)
 }

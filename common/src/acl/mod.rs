@@ -1,10 +1,13 @@
-//! Access control by the accounts of `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8) and by the users of
-//! ACL 2.0. Used by broker, name server and filter server; each passes in what a request needs.
+//! Access control for the broker, the name server and the filter server. Each server passes in the rights that a
+//! request needs. There are two kinds of accounts: the "plain" accounts of `plain_acl.yml` (`PlainPermissionManager` of
+//! RocketMQ 4.9.8), and the users of ACL 2.0 in `users.json`.
 //!
-//! * [`AccessControl`]: the rules in force. `check` checks a request, and `audit` logs refusals and changes
-//! * `policy` evaluates the entries of users, and those into which `plain` translates an account
-//! * [`needs_of`], [`Need`]: what a request needs · [`Permission`]: what an account has
-//! * files are read at start, polled for changes, and changed by requests 50, 51, 53 and 3001 to 3008
+//! * [`AccessControl`] holds the active rules. The module `check` checks requests, and `audit` logs refusals and
+//!   changes.
+//! * `policy` evaluates policies. `plain` translates a plain account into policies.
+//! * [`needs_of`] and [`Need`] describe what a request requires, and [`Permission`] what an account has.
+//! * The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to
+//!   3008).
 //!
 //! Deliberate differences to 4.9.8: all requests that send need PUB, retry and dead-letter topics belong to their
 //! group, changes of accounts need an admin account, changes by request take effect at once, and `::` in a white-list
@@ -20,7 +23,7 @@ mod entry;
 mod explain;
 mod file;
 mod files;
-mod first_users;
+mod initial_users;
 pub mod internal;
 mod level;
 mod needs;
@@ -28,6 +31,7 @@ mod network;
 mod permission;
 mod plain;
 mod policy;
+mod revocation;
 mod right;
 mod rights;
 mod rules;
@@ -35,7 +39,6 @@ mod servers;
 mod settings;
 mod user_file;
 mod users;
-mod withdrawal;
 
 #[cfg(test)]
 mod tests;
@@ -58,8 +61,8 @@ pub use files::{AclFileError, FileVersion, Poll};
 pub use needs::{BROKER_ADMIN_CODES, Need, Needs, Resource, is_declared, needs_of};
 pub use permission::Permission;
 
-use audit::Refusals;
-use files::Files;
+use audit::RefusalLog;
+use files::AccountFiles;
 use rules::Rules;
 use settings::UserSettings;
 use user_file::UserFile;
@@ -70,12 +73,13 @@ use crate::clock::Clock;
 /// Topic of message traces, to which every account may publish.
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
-/// Ext field of the answer to request 52 with [`AccessControl::digest`]. RocketMQ does not send it.
+/// The ext field that carries [`AccessControl::digest`] in the answer to `GET_BROKER_CLUSTER_ACL_INFO`. RocketMQ does
+/// not send it.
 pub const DIGEST_FIELD: &str = "accountsDigest";
 
 const REMARK_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
-/// Access-control settings of a role.
+/// The access-control settings of a server.
 #[derive(Debug, Clone)]
 pub struct AclSettings {
     /// The file that new accounts go to; created if it is missing.
@@ -84,7 +88,8 @@ pub struct AclSettings {
     pub folder: Option<PathBuf>,
     /// Request codes that need an admin account, as [`BROKER_ADMIN_CODES`].
     pub admin_codes: Vec<i32>,
-    /// Admin codes that one more account may use. A filter server registers (301) without an admin account.
+    /// Pairs of an admin request code and a non-admin account that may use it. This lets a filter server register
+    /// (code 301) without an admin account.
     pub grants: Vec<(i32, String)>,
 }
 
@@ -144,7 +149,7 @@ impl AclError {
     /// Result code of the answer: SYSTEM_ERROR.
     pub const CODE: i32 = response::SYSTEM_ERROR;
 
-    /// Remark of the answer; clients look for the class name.
+    /// The remark of the answer. It starts with the name of a Java exception class, which clients look for.
     #[must_use]
     pub fn remark(&self) -> String {
         format!("{REMARK_PREFIX}{self}")
@@ -157,28 +162,31 @@ const EXAMPLE_SECRETS: [&str; 2] = ["change-me-admin", "change-me-orders"];
 /// The rules in force. Checks take no lock.
 pub struct AccessControl {
     rules: ArcSwap<Rules>,
-    stored: Mutex<Stored>,
+    sources: Mutex<RuleSources>,
     changes: watch::Sender<()>,
-    refusals: Refusals,
-    trouble: Mutex<Option<String>>,
-    unstored: Mutex<Option<String>>,
+    refusals: RefusalLog,
+    user_file_error: Mutex<Option<String>>,
+    /// Set while a revocation of rights is active but could not be written to the users file.
+    unsaved_warning: Mutex<Option<String>>,
     admin_codes: Vec<i32>,
     grants: Vec<(i32, String)>,
+    /// Whether ACL 2.0 is enabled.
     has_users: bool,
     user_settings: UserSettings,
 }
 
-/// The files that the rules come from. A kind that is switched off has none.
+/// The files that the rules come from. A file field is `None` if its kind of account is disabled.
 #[derive(Default)]
-struct Stored {
-    account_files: Option<Files>,
+struct RuleSources {
+    account_files: Option<AccountFiles>,
     accounts: Rules,
     user_file: Option<UserFile>,
-    /// Users that no request can change here: the servers of a node, or at a name server the administrators of its catalogs.
+    /// Users that no request to this server can change: the service accounts of a `minimq node`, or, on a name server,
+    /// the administrators in its cluster catalogs.
     fixed_users: Users,
 }
 
-impl Stored {
+impl RuleSources {
     fn rules(&self) -> Rules {
         let mut rules = self.accounts.clone();
         if let Some(file) = &self.user_file {
@@ -197,7 +205,7 @@ impl AccessControl {
     /// Reads all files. Creates the default file if it is missing.
     ///
     /// # Errors
-    /// The first error in any file. A role does not start with rules that it understands only in part.
+    /// The first error in any file. A server does not start with rules that it understands only in part.
     pub fn open(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
         Self::open_kinds(settings, true, None, clock)
     }
@@ -213,7 +221,7 @@ impl AccessControl {
     /// As [`AccessControl::open`], with the accounts of `plain_acl.yml`, with users, or with both.
     ///
     /// # Errors
-    /// As there.
+    /// The first error in any file.
     pub fn open_kinds(
         settings: AclSettings,
         has_accounts: bool,
@@ -221,7 +229,7 @@ impl AccessControl {
         clock: Clock,
     ) -> Result<Self, AclFileError> {
         if has_accounts {
-            Files::create(&settings.default_file)?;
+            AccountFiles::create(&settings.default_file)?;
         }
         Self::read_kinds(settings, has_accounts, users, clock)
     }
@@ -229,44 +237,45 @@ impl AccessControl {
     /// As [`AccessControl::open_kinds`], but writes nothing.
     ///
     /// # Errors
-    /// As there.
+    /// The first error in any file.
     pub fn read_kinds(
         mut settings: AclSettings,
         has_accounts: bool,
         users: Option<UserSettings>,
         clock: Clock,
     ) -> Result<Self, AclFileError> {
-        let mut stored = Stored::default();
+        let mut sources = RuleSources::default();
         if has_accounts {
-            let (files, accounts) = Files::open(settings.default_file, settings.folder, clock)?;
-            stored.account_files = Some(files);
-            stored.accounts = accounts;
+            let (files, accounts) =
+                AccountFiles::open(settings.default_file, settings.folder, clock)?;
+            sources.account_files = Some(files);
+            sources.accounts = accounts;
         }
         if let Some(users) = &users {
-            stored.user_file = Some(UserFile::open(&users.file)?);
-            stored.fixed_users = servers::read_beside(&users.file)?;
+            sources.user_file = Some(UserFile::open(&users.file)?);
+            sources.fixed_users = servers::read_server_accounts(&users.file)?;
         }
         settings.admin_codes.sort_unstable();
         let control = Self {
-            rules: ArcSwap::from_pointee(stored.rules()),
-            stored: Mutex::new(stored),
+            rules: ArcSwap::from_pointee(sources.rules()),
+            sources: Mutex::new(sources),
             changes: watch::Sender::new(()),
-            refusals: Refusals::default(),
-            trouble: Mutex::default(),
-            unstored: Mutex::default(),
+            refusals: RefusalLog::default(),
+            user_file_error: Mutex::default(),
+            unsaved_warning: Mutex::default(),
             admin_codes: settings.admin_codes,
             grants: settings.grants,
             has_users: users.is_some(),
             user_settings: users.unwrap_or_default(),
         };
-        if let Some(warning) = control.published_secrets() {
+        if let Some(warning) = control.example_secrets_warning() {
             tracing::warn!("{warning}");
         }
         Ok(control)
     }
 
-    /// Names the accounts that still have a secret of the example file.
-    pub(crate) fn published_secrets(&self) -> Option<String> {
+    /// A warning that names the accounts that still have a secret from the example file, if there are any.
+    pub(crate) fn example_secrets_warning(&self) -> Option<String> {
         let rules = self.rules.load();
         let mut names: Vec<String> = rules
             .accounts
@@ -285,26 +294,26 @@ impl AccessControl {
     })
     }
 
-    /// Puts these users in force, each in the place of an account with its name. They replace those of an earlier call.
+    /// Activates these users, replacing those of an earlier call. Each overrides an account with the same name.
     #[doc(hidden)]
     pub fn set_fixed_users(&self, users: Users) {
-        let mut stored = self.stored.lock();
-        if stored.fixed_users != users {
-            stored.fixed_users = users;
-            self.put_in_force(&stored);
+        let mut sources = self.sources.lock();
+        if sources.fixed_users != users {
+            sources.fixed_users = users;
+            self.activate_rules(&sources);
         }
     }
 
-    /// Tells when other rules have come into force.
+    /// Returns a receiver that is notified whenever the rules change.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Why the content of the file of users is not in force, if it is not.
+    /// A description of the problem, if the current content of the users file could not be applied.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        self.trouble.lock().clone()
+        self.user_file_error.lock().clone()
     }
 
     /// Whether `proof` shows that its sender knows the secret of an account that may do everything.
@@ -321,12 +330,12 @@ impl AccessControl {
         self.rules.load().white_list.matches(peer)
     }
 
-    /// A hash of accounts and white lists, equal at servers with equal rules. It covers the secrets only if `asker` is
-    /// an admin account, because others could test guesses against it.
+    /// A hash of accounts and white lists, equal on servers with equal rules. It covers the secrets only if `requester`
+    /// is an admin account, because others could test guesses against it.
     #[must_use]
-    pub fn digest(&self, asker: &str) -> String {
+    pub fn digest(&self, requester: &str) -> String {
         let rules = self.rules.load();
-        rules.digest(rules.accounts.get(asker).is_some_and(|a| a.admin))
+        rules.digest(rules.accounts.get(requester).is_some_and(|a| a.admin))
     }
 
     /// Whether every request is refused, because there is no account and no white list.
@@ -339,52 +348,52 @@ impl AccessControl {
     /// Checks the files once and applies changes. If a file is broken or empty, its old rules stay in force, and the
     /// reason is logged once for each content.
     pub fn poll(&self) -> Poll {
-        self.refusals.end_period_if_due();
-        self.reload(&mut self.stored.lock())
+        self.refusals.end_window_if_due();
+        self.reload(&mut self.sources.lock())
     }
 
-    fn reload(&self, stored: &mut Stored) -> Poll {
-        let (of_accounts, accounts) = stored
+    fn reload(&self, sources: &mut RuleSources) -> Poll {
+        let (accounts_poll, accounts) = sources
             .account_files
             .as_mut()
-            .map_or((Poll::Unchanged, None), Files::poll);
-        let of_users = stored
+            .map_or((Poll::Unchanged, None), AccountFiles::poll);
+        let users_poll = sources
             .user_file
             .as_mut()
             .map_or(Poll::Unchanged, UserFile::poll);
-        let has_changed = accounts.is_some() || of_users == Poll::Reloaded;
+        let has_changed = accounts.is_some() || users_poll == Poll::Reloaded;
         if let Some(accounts) = accounts {
-            audit::own_change("read the changed files of accounts");
-            stored.accounts = accounts;
+            audit::log_local_change("read the changed files of accounts");
+            sources.accounts = accounts;
         }
         if has_changed {
-            self.put_in_force(stored);
+            self.activate_rules(sources);
         }
-        self.update_health(stored);
-        match (of_accounts, of_users) {
-            (Poll::Kept, _) | (_, Poll::Unchanged) => of_accounts,
-            _ => of_users,
+        self.update_health(sources);
+        match (accounts_poll, users_poll) {
+            (Poll::Kept, _) | (_, Poll::Unchanged) => accounts_poll,
+            _ => users_poll,
         }
     }
 
-    fn update_health(&self, stored: &Stored) {
-        let Some(file) = &stored.user_file else {
+    fn update_health(&self, sources: &RuleSources) {
+        let Some(file) = &sources.user_file else {
             return;
         };
-        *self.unstored.lock() = file.why_unstored();
-        *self.trouble.lock() = file.fault.as_ref().map(|fault| {
-            file.why_unstored().unwrap_or_else(|| {
+        *self.unsaved_warning.lock() = file.unsaved_warning();
+        *self.user_file_error.lock() = file.load_error.as_ref().map(|fault| {
+            file.unsaved_warning().unwrap_or_else(|| {
                 format!("users cannot be changed, except to withdraw rights: {fault}")
             })
         });
     }
 
-    fn put_in_force(&self, stored: &Stored) {
-        self.rules.store(Arc::new(stored.rules()));
+    fn activate_rules(&self, sources: &RuleSources) {
+        self.rules.store(Arc::new(sources.rules()));
         self.changes.send_replace(());
     }
 
-    /// Polls until it is cancelled. RocketMQ polls every 5 s.
+    /// Polls the files for changes until `stop` is cancelled. RocketMQ polls every 5 s.
     pub async fn watch(self: Arc<Self>, period: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -408,7 +417,7 @@ impl AccessControl {
     /// Adds or changes an account (request 50). Writes the file, and takes effect at once.
     ///
     /// # Errors
-    /// What is wrong with the change, for the remark of code 209. Nothing is changed.
+    /// The change is invalid or cannot be written, and nothing is changed. Servers answer with result code 209.
     pub fn update_account(&self, update: &AccountUpdate) -> Result<(), AclFileError> {
         let name = &update.access_key;
         if self
@@ -419,13 +428,13 @@ impl AccessControl {
                 "{name} is a user of ACL 2.0: change it with `mqadmin user alter` and `user grant`"
             )));
         }
-        self.change(|files| files.update_account(update))
+        self.change_account_files(|files| files.update_account(update))
     }
 
     /// Deletes an account (request 51). Writes the file, and takes effect at once.
     ///
     /// # Errors
-    /// The account does not exist, or its file could not be written; for code 210.
+    /// The account does not exist, or its file could not be written. Servers answer with result code 210.
     pub fn delete_account(&self, access_key: &str) -> Result<(), AclFileError> {
         let rules = self.rules.load_full();
         if rules
@@ -437,30 +446,30 @@ impl AccessControl {
                 "{access_key} is a user of ACL 2.0, and would keep its rights: run `mqadmin user delete` first"
             )));
         }
-        self.change(|files| files.delete_account(access_key))
+        self.change_account_files(|files| files.delete_account(access_key))
     }
 
     /// Replaces the global white list of one file (request 53), of the default file if `file` is `None` or empty.
     /// Takes effect at once.
     ///
     /// # Errors
-    /// An entry is not an address, or the file is not in use; for code 211.
+    /// An entry is not an address, or the file is not in use. Servers answer with result code 211.
     pub fn update_white_list(
         &self,
         addresses: &[String],
         file: Option<&str>,
     ) -> Result<(), AclFileError> {
-        self.change(|files| files.update_white_list(addresses, file))
+        self.change_account_files(|files| files.update_white_list(addresses, file))
     }
 
     /// The ACL files in use with their versions, the default file first (request 52).
     #[must_use]
     pub fn versions(&self) -> Vec<FileVersion> {
-        let stored = self.stored.lock();
-        stored
+        let sources = self.sources.lock();
+        sources
             .account_files
             .as_ref()
-            .map(Files::versions)
+            .map(AccountFiles::versions)
             .unwrap_or_default()
     }
 
@@ -469,7 +478,7 @@ impl AccessControl {
     /// # Errors
     /// ACL 2.0 is switched off.
     pub fn users(&self) -> Result<Arc<Users>, UserError> {
-        Ok(self.stored.lock().user_file()?.users.clone())
+        Ok(self.sources.lock().user_file()?.users.clone())
     }
 
     /// Whether an account or a user has this name.
@@ -479,59 +488,60 @@ impl AccessControl {
         self.rules.load().accounts.contains_key(name)
     }
 
-    /// Whether `plain_acl.yml` is in force and has this account, even if a user has taken its place.
+    /// Whether `plain_acl.yml` is enabled and has this account, even if a user with the same name overrides it.
     #[must_use]
     pub fn has_plain_account(&self, name: &str) -> bool {
-        self.stored.lock().accounts.accounts.contains_key(name)
+        self.sources.lock().accounts.accounts.contains_key(name)
     }
 
     /// Changes users or policies. Writes the file, and takes effect at once.
     ///
     /// # Errors
-    /// That of `change`, or the file cannot be written. Nothing is changed, unless the error says that a withdrawal is in force.
+    /// `change` fails, or the file cannot be written. Nothing is changed then, with one exception that the error text
+    /// reports: a change that only revokes rights takes effect even if it cannot be written.
     pub fn change_users(
         &self,
         change: impl FnOnce(&mut Users) -> Result<(), UserError>,
     ) -> Result<(), UserError> {
-        let mut stored = self.stored.lock();
-        self.reload(&mut stored);
-        let file = stored.user_file()?;
+        let mut sources = self.sources.lock();
+        self.reload(&mut sources);
+        let file = sources.user_file()?;
         let mut users = Users::clone(&file.users);
         change(&mut users)?;
-        file.save_or_withdraw(users).map_err(|error| {
+        file.save_or_revoke_in_memory(users).map_err(|error| {
             UserError::new(
                 response::SYSTEM_ERROR,
                 format!("nothing is changed: {error}"),
             )
         })?;
-        let unstored = file.why_unstored();
-        self.put_in_force(&stored);
-        self.update_health(&stored);
-        unstored.map_or(Ok(()), |remark| {
+        let unsaved_warning = file.unsaved_warning();
+        self.activate_rules(&sources);
+        self.update_health(&sources);
+        unsaved_warning.map_or(Ok(()), |remark| {
             Err(UserError::new(response::SYSTEM_ERROR, remark))
         })
     }
 
-    fn change(
+    fn change_account_files(
         &self,
-        change: impl FnOnce(&mut Files) -> Result<Rules, AclFileError>,
+        change: impl FnOnce(&mut AccountFiles) -> Result<Rules, AclFileError>,
     ) -> Result<(), AclFileError> {
-        let mut stored = self.stored.lock();
+        let mut sources = self.sources.lock();
         // First apply what was edited by hand since the last check, so that this change does not undo it.
-        self.reload(&mut stored);
-        let Some(files) = &mut stored.account_files else {
+        self.reload(&mut sources);
+        let Some(files) = &mut sources.account_files else {
             return Err(AclFileError::Refused(
                 "this broker has only users of ACL 2.0: see `mqadmin user create` and `user grant`"
                     .to_owned(),
             ));
         };
-        if let Some(fault) = files.fault() {
+        if let Some(fault) = files.last_error() {
             return Err(AclFileError::Refused(format!(
                 "no change while the files are not in order: {fault}"
             )));
         }
-        stored.accounts = change(files)?;
-        self.put_in_force(&stored);
+        sources.accounts = change(files)?;
+        self.activate_rules(&sources);
         Ok(())
     }
 }

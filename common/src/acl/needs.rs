@@ -1,13 +1,14 @@
-//! The table of request code, resource and right, for brokers and filter servers. `docs/reference/rights.md` shows it.
+//! The table of the access rights that each request code requires on brokers and filter servers.
+//! `docs/reference/rights.md` shows the same table.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;
 use minimq_protocol::internal::request_traits::Trait;
 use smallvec::SmallVec;
 
-use super::level::Level;
+use super::level::AccessLevel;
 use super::permission::Permission;
-use super::right::{Plain, Right, Target};
+use super::right::{PlainRequirement, Right, Target};
 
 /// What a permission applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -59,58 +60,58 @@ impl<'a> Need<'a> {
 /// The needs of one request. Most have none or few.
 pub type Needs<'a> = SmallVec<[Need<'a>; 2]>;
 
-/// A resource of a request, and the right on it.
+/// Where a request names a resource, and the access level required on that resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ask {
-    /// The topic in this field.
-    Topic(&'static str, Level),
-    /// The group in this field.
-    Group(&'static str, Level),
+pub enum Requirement {
+    /// The topic named by this ext field of the request.
+    Topic(&'static str, AccessLevel),
+    /// The group named by this ext field of the request.
+    Group(&'static str, AccessLevel),
     /// The cluster.
-    Cluster(Level),
+    Cluster(AccessLevel),
     /// Each topic and group in the body.
-    Body(Level),
+    Body(AccessLevel),
     /// The real topic of each message. The broker checks that when it has read the message.
-    Message(Level),
-    /// The topic and group of each entry of the answer. The handler leaves the other entries out.
-    Entries(Level),
+    Message(AccessLevel),
+    /// The topic and group of each entry of the answer. The handler omits the entries that the caller may not see.
+    Entries(AccessLevel),
     /// The cluster, to see the clients or quotas of other accounts. The handler leaves them out otherwise.
-    OtherAccounts(Level),
+    OtherAccounts(AccessLevel),
 }
 
 /// Requests that need the same rights.
 #[derive(Debug)]
-pub struct Row {
-    /// What they do, for the manual.
+pub struct RequirementRow {
+    /// What the requests do, for the manual.
     pub what: &'static str,
-    /// Their codes.
+    /// The request codes.
     pub codes: &'static [i32],
-    /// All of these are needed. With none, any account will do.
-    pub asks: &'static [Ask],
+    /// All requirements must be met. If there are none, any authenticated account is allowed.
+    pub requirements: &'static [Requirement],
 }
 
 /// Every code that a broker or filter server serves. It is searched from the top, so sends come first.
-pub const TABLE: &[Row] = {
-    use Ask::*;
-    use Level::*;
+pub const REQUIRED_RIGHTS: &[RequirementRow] = {
+    use AccessLevel::*;
+    use Requirement::*;
     use request::*;
     &[
-        Row {
+        RequirementRow {
             what: "send, send a batch, reply",
             codes: &[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, SEND_REPLY_MESSAGE_V2],
-            asks: &[Topic("b", Send), Topic("topic", Send)],
+            requirements: &[Topic("b", Send), Topic("topic", Send)],
         },
-        Row {
+        RequirementRow {
             what: "send and reply with long field names; recall",
             codes: &[SEND_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE],
-            asks: &[Topic("topic", Send)],
+            requirements: &[Topic("topic", Send)],
         },
-        Row {
+        RequirementRow {
             what: "end a transaction",
             codes: &[END_TRANSACTION],
-            asks: &[Message(Send)],
+            requirements: &[Message(Send)],
         },
-        Row {
+        RequirementRow {
             what: "pull, receive, acknowledge, put off",
             codes: &[
                 PULL_MESSAGE,
@@ -119,83 +120,83 @@ pub const TABLE: &[Row] = {
                 ACK_MESSAGE,
                 CHANGE_MESSAGE_INVISIBLETIME,
             ],
-            asks: &[
+            requirements: &[
                 Topic("topic", Consume),
                 Group("consumerGroup", Consume),
                 Group(FOR_GROUP, Consume),
                 Message(Consume),
             ],
         },
-        Row {
+        RequirementRow {
             what: "acknowledge a batch",
             codes: &[BATCH_ACK_MESSAGE],
-            asks: &[Body(Consume), Message(Consume)],
+            requirements: &[Body(Consume), Message(Consume)],
         },
-        Row {
+        RequirementRow {
             what: "heartbeat, lock and unlock queues, ask for an assignment",
             codes: &[HEART_BEAT, LOCK_BATCH_MQ, UNLOCK_BATCH_MQ, QUERY_ASSIGNMENT],
-            asks: &[Body(Consume)],
+            requirements: &[Body(Consume)],
         },
-        Row {
+        RequirementRow {
             what: "commit an offset",
             codes: &[UPDATE_CONSUMER_OFFSET],
-            asks: &[Topic("topic", Commit), Group("consumerGroup", Commit)],
+            requirements: &[Topic("topic", Commit), Group("consumerGroup", Commit)],
         },
-        Row {
+        RequirementRow {
             what: "send back; replay or drop dead letters",
             codes: &[CONSUMER_SEND_MSG_BACK, HANDLE_DEAD_LETTERS],
-            asks: &[Group("group", Consume), Message(Consume)],
+            requirements: &[Group("group", Consume), Message(Consume)],
         },
-        Row {
+        RequirementRow {
             what: "leave a group",
             codes: &[UNREGISTER_CLIENT],
-            asks: &[Group("consumerGroup", Consume)],
+            requirements: &[Group("consumerGroup", Consume)],
         },
-        Row {
+        RequirementRow {
             what: "upload a filter",
             codes: &[REGISTER_MESSAGE_FILTER_CLASS],
-            asks: &[Topic("topic", Consume), Group("consumerGroup", Consume)],
+            requirements: &[Topic("topic", Consume), Group("consumerGroup", Consume)],
         },
-        Row {
+        RequirementRow {
             what: "route and settings of an SDK client",
             codes: &[DESCRIBE_FOR_SDK],
-            asks: &[Topic("topic", Use), Group("consumerGroup", Consume)],
+            requirements: &[Topic("topic", Use), Group("consumerGroup", Consume)],
         },
-        Row {
+        RequirementRow {
             what: "messages by key, waiting timers",
             codes: &[QUERY_MESSAGE, GET_WAITING_MESSAGES],
-            asks: &[Topic("topic", Read), Message(Read)],
+            requirements: &[Topic("topic", Read), Message(Read)],
         },
-        Row {
+        RequirementRow {
             what: "messages by key in all topics, with their states in groups",
             codes: &[LOCATE_MESSAGES],
-            asks: &[Topic("topic", Read), Message(Read), Entries(See)],
+            requirements: &[Topic("topic", Read), Message(Read), Entries(Describe)],
         },
-        Row {
+        RequirementRow {
             what: "a message by id",
             codes: &[VIEW_MESSAGE_BY_ID],
-            asks: &[Message(Read)],
+            requirements: &[Message(Read)],
         },
-        Row {
+        RequirementRow {
             what: "give a message to one consumer",
             codes: &[CONSUME_MESSAGE_DIRECTLY],
-            asks: &[Group("consumerGroup", Consume), Message(Read)],
+            requirements: &[Group("consumerGroup", Consume), Message(Read)],
         },
-        Row {
+        RequirementRow {
             what: "entries of a queue",
             codes: &[QUERY_CONSUME_QUEUE],
-            asks: &[Topic("topic", Read), Group("consumerGroup", See)],
+            requirements: &[Topic("topic", Read), Group("consumerGroup", Describe)],
         },
-        Row {
+        RequirementRow {
             what: "deployed filters, with the notes of one",
             codes: &[GET_DEPLOYED_FILTERS],
-            asks: &[
+            requirements: &[
                 Topic("topic", Read),
-                Group("consumerGroup", See),
-                Entries(See),
+                Group("consumerGroup", Describe),
+                Entries(Describe),
             ],
         },
-        Row {
+        RequirementRow {
             what: "a topic's offsets, figures and settings",
             codes: &[
                 SEARCH_OFFSET_BY_TIMESTAMP,
@@ -205,9 +206,9 @@ pub const TABLE: &[Row] = {
                 GET_TOPIC_STATS_INFO,
                 GET_TOPIC_CONFIG,
             ],
-            asks: &[Topic("topic", See)],
+            requirements: &[Topic("topic", Describe)],
         },
-        Row {
+        RequirementRow {
             what: "a group's offsets, members, subscriptions and progress",
             codes: &[
                 QUERY_CONSUMER_OFFSET,
@@ -217,13 +218,13 @@ pub const TABLE: &[Row] = {
                 GET_CONSUMER_RUNNING_INFO,
                 GET_RECEIVED_QUEUES,
             ],
-            asks: &[
-                Topic("topic", See),
-                Group("consumerGroup", See),
-                Entries(See),
+            requirements: &[
+                Topic("topic", Describe),
+                Group("consumerGroup", Describe),
+                Entries(Describe),
             ],
         },
-        Row {
+        RequirementRow {
             what: "a group's status, times, settings and open dead letters",
             codes: &[
                 INVOKE_BROKER_TO_GET_CONSUMER_STATUS,
@@ -231,28 +232,28 @@ pub const TABLE: &[Row] = {
                 GET_SUBSCRIPTIONGROUP_CONFIG,
                 GET_DEAD_LETTERS,
             ],
-            asks: &[Topic("topic", See), Group("group", See)],
+            requirements: &[Topic("topic", Describe), Group("group", Describe)],
         },
-        Row {
+        RequirementRow {
             what: "the groups of a topic, and their lowest offsets",
             codes: &[QUERY_TOPIC_CONSUME_BY_WHO, QUERY_CORRECTION_OFFSET],
-            asks: &[
-                Topic("topic", See),
-                Group("compareGroup", See),
-                Entries(See),
+            requirements: &[
+                Topic("topic", Describe),
+                Group("compareGroup", Describe),
+                Entries(Describe),
             ],
         },
-        Row {
+        RequirementRow {
             what: "the state of the archive; what a shorter time would remove",
             codes: &[GET_ARCHIVE_STATUS, PREVIEW_EXPIRY],
-            asks: &[Topic("topic", See), Entries(See)],
+            requirements: &[Topic("topic", Describe), Entries(Describe)],
         },
-        Row {
+        RequirementRow {
             what: "all topics, all groups",
             codes: &[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG],
-            asks: &[Entries(List)],
+            requirements: &[Entries(List)],
         },
-        Row {
+        RequirementRow {
             what: "all offsets, statistics, damage, mixed subscriptions, held pulls, locks, filters and their modules",
             codes: &[
                 GET_ALL_CONSUMER_OFFSET,
@@ -267,19 +268,19 @@ pub const TABLE: &[Row] = {
                 GET_GROUP_LAGS,
                 GET_TOPIC_USAGE,
             ],
-            asks: &[Entries(See)],
+            requirements: &[Entries(Describe)],
         },
-        Row {
+        RequirementRow {
             what: "quotas and their use",
             codes: &[GET_QUOTAS],
-            asks: &[Entries(See), OtherAccounts(Inspect)],
+            requirements: &[Entries(Describe), OtherAccounts(Inspect)],
         },
-        Row {
+        RequirementRow {
             what: "connected producers",
             codes: &[GET_PRODUCER_CONNECTION_LIST, GET_ALL_PRODUCER_INFO],
-            asks: &[OtherAccounts(Inspect)],
+            requirements: &[OtherAccounts(Inspect)],
         },
-        Row {
+        RequirementRow {
             what: "the broker's settings, totals, replication and standing in the catalog; the version of the accounts; check an expression",
             codes: &[
                 GET_BROKER_CONFIG,
@@ -291,52 +292,52 @@ pub const TABLE: &[Row] = {
                 GET_BROKER_HA_STATUS,
                 GET_CATALOG_STANDING,
             ],
-            asks: &[],
+            requirements: &[],
         },
-        Row {
+        RequirementRow {
             what: "create or change a topic",
             codes: &[UPDATE_AND_CREATE_TOPIC],
-            asks: &[Topic("topic", Create)],
+            requirements: &[Topic("topic", Create)],
         },
-        Row {
+        RequirementRow {
             what: "create or change groups, or several topics",
             codes: &[
                 UPDATE_AND_CREATE_TOPIC_LIST,
                 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
                 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
             ],
-            asks: &[Body(Create)],
+            requirements: &[Body(Create)],
         },
-        Row {
+        RequirementRow {
             what: "delete or purge a topic",
             codes: &[DELETE_TOPIC_IN_BROKER, PURGE_TOPIC],
-            asks: &[Topic("topic", Delete)],
+            requirements: &[Topic("topic", Delete)],
         },
-        Row {
+        RequirementRow {
             what: "delete a group",
             codes: &[DELETE_SUBSCRIPTIONGROUP],
-            asks: &[Group("groupName", Delete)],
+            requirements: &[Group("groupName", Delete)],
         },
-        Row {
+        RequirementRow {
             what: "reset or move offsets",
             codes: &[INVOKE_BROKER_TO_RESET_OFFSET, MOVE_QUEUE_OFFSET],
-            asks: &[Topic("topic", Update), Group("group", Update)],
+            requirements: &[Topic("topic", Update), Group("group", Update)],
         },
-        Row {
+        RequirementRow {
             what: "clone offsets (without a topic: admin)",
             codes: &[CLONE_GROUP_OFFSET],
-            asks: &[
+            requirements: &[
                 Topic("topic", Update),
                 Group("srcGroup", Update),
                 Group("destGroup", Update),
             ],
         },
-        Row {
+        RequirementRow {
             what: "count what is left at a set",
             codes: &[COUNT_REMAINS],
-            asks: &[Cluster(Inspect)],
+            requirements: &[Cluster(Inspect)],
         },
-        Row {
+        RequirementRow {
             what: "show users and ACLs, check a right",
             codes: &[
                 AUTH_GET_USER,
@@ -345,9 +346,9 @@ pub const TABLE: &[Row] = {
                 AUTH_LIST_ACL,
                 CHECK_ACCESS,
             ],
-            asks: &[Cluster(Inspect)],
+            requirements: &[Cluster(Inspect)],
         },
-        Row {
+        RequirementRow {
             what: "change users and ACLs",
             codes: &[
                 AUTH_CREATE_USER,
@@ -360,9 +361,9 @@ pub const TABLE: &[Row] = {
                 COPY_USERS,
                 COPY_ACLS,
             ],
-            asks: &[Cluster(Update)],
+            requirements: &[Cluster(Update)],
         },
-        Row {
+        RequirementRow {
             what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; change the master; begin a backup; join a catalog",
             codes: &[
                 UPDATE_BROKER_CONFIG,
@@ -385,79 +386,94 @@ pub const TABLE: &[Row] = {
                 GET_SET_SETTINGS,
                 JOIN_CATALOG,
             ],
-            asks: &[Cluster(Admin)],
+            requirements: &[Cluster(Admin)],
         },
-        Row {
+        RequirementRow {
             what: "verify or adopt the archive; list or remove its orphans",
             codes: &[VERIFY_ARCHIVE, ADOPT_ARCHIVE, FIND_ARCHIVE_ORPHANS],
-            asks: &[Cluster(Admin)],
+            requirements: &[Cluster(Admin)],
         },
-        Row {
+        RequirementRow {
             what: "bring expired messages back",
             codes: &[RECOVER_EXPIRED_MESSAGES],
-            asks: &[Cluster(Admin)],
+            requirements: &[Cluster(Admin)],
         },
-        Row {
+        RequirementRow {
             what: "change the quotas of an account",
             codes: &[UPDATE_ACCOUNT_QUOTA],
-            asks: &[Cluster(Admin)],
+            requirements: &[Cluster(Admin)],
         },
-        Row {
+        RequirementRow {
             what: "read the log; register a filter server, which `filterServerAccessKey` may too",
             codes: &[REGISTER_FILTER_SERVER, READ_LOG],
-            asks: &[Cluster(Admin)],
+            requirements: &[Cluster(Admin)],
         },
     ]
 };
 
-/// What the table asks of a code. `None` if the code has no row.
+/// The requirements of a request code. `None` if the code is not in the table.
 #[must_use]
-pub fn asks_of(code: i32) -> Option<&'static [Ask]> {
-    let row = TABLE.iter().find(|row| row.codes.contains(&code))?;
-    Some(row.asks)
+pub fn requirements_of(code: i32) -> Option<&'static [Requirement]> {
+    let row = REQUIRED_RIGHTS
+        .iter()
+        .find(|row| row.codes.contains(&code))?;
+    Some(row.requirements)
 }
 
 /// Whether a code of a broker or filter server declares what it needs.
 #[must_use]
 pub fn is_declared(code: i32) -> bool {
-    asks_of(code).is_some()
+    requirements_of(code).is_some()
 }
 
-/// The rights on the cluster and on what the ext fields of a request name. `field` returns the last value of a name.
+/// The rights that a request needs on the cluster and on the topics and groups in its ext fields. `field` looks up an
+/// ext field, and returns the last value if the field is repeated.
 pub fn rights_in_fields<'a>(
     code: i32,
     field: impl Fn(&str) -> Option<&'a str>,
 ) -> impl Iterator<Item = Right<'a>> {
-    let asks = asks_of(code).unwrap_or_default();
-    asks.iter().filter_map(move |ask| match *ask {
-        Ask::Topic(name, level) => on_field(field(name), level, Level::on_topic),
-        Ask::Group(name, level) => on_field(field(name), level, Level::on_group),
-        Ask::Cluster(level) => Some(level.on_cluster()),
-        Ask::Body(_) | Ask::Message(_) | Ask::Entries(_) | Ask::OtherAccounts(_) => None,
-    })
+    let requirements = requirements_of(code).unwrap_or_default();
+    requirements
+        .iter()
+        .filter_map(move |requirement| match *requirement {
+            Requirement::Topic(name, level) => {
+                right_for_field(field(name), level, AccessLevel::on_topic)
+            }
+            Requirement::Group(name, level) => {
+                right_for_field(field(name), level, AccessLevel::on_group)
+            }
+            Requirement::Cluster(level) => Some(level.on_cluster()),
+            Requirement::Body(_)
+            | Requirement::Message(_)
+            | Requirement::Entries(_)
+            | Requirement::OtherAccounts(_) => None,
+        })
 }
 
 /// A missing field needs no right, because the handler refuses the request or does without it. Tools leave a field blank to mean
 /// all topics or groups: a list then shows what the caller may see, and a change needs an admin.
-fn on_field<'a>(
+fn right_for_field<'a>(
     value: Option<&'a str>,
-    level: Level,
-    right_on: impl Fn(Level, &'a str) -> Right<'a>,
+    level: AccessLevel,
+    right_on: impl Fn(AccessLevel, &'a str) -> Right<'a>,
 ) -> Option<Right<'a>> {
     let is_blank = || value.is_none_or(|name| name.trim().is_empty());
-    if level.plain() == Plain::Admin && is_blank() {
+    if level.plain() == PlainRequirement::Admin && is_blank() {
         Some(Right::ADMIN)
-    } else if level == Level::See && is_blank() {
+    } else if level == AccessLevel::Describe && is_blank() {
         None
     } else {
         value.map(|name| right_on(level, name))
     }
 }
 
-/// The permissions of `plain_acl.yml` on what the ext fields of a request name; `field` returns the last value of a name. `None` for a
-/// consumer's request that names its groups and topics in the body.
+/// The `plain_acl.yml` permissions that a request needs on the topics and groups in its ext fields. `field` looks up
+/// the last value of an ext field. Returns `None` for a consumer's request that names its groups and topics in the
+/// body.
 pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Option<Needs<'a>> {
-    if asks_of(code).is_some_and(|asks| asks.contains(&Ask::Body(Level::Consume))) {
+    if requirements_of(code)
+        .is_some_and(|requirements| requirements.contains(&Requirement::Body(AccessLevel::Consume)))
+    {
         return None;
     }
     let needs = rights_in_fields(code, field).filter_map(|right| {
@@ -467,10 +483,10 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
             Target::Cluster => return None,
         };
         let permission = match right.plain {
-            Plain::Permission(permission) => permission,
-            Plain::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
-            // An internal topic. Only an admin without lists meets this need.
-            Plain::Admin => Permission::DENY,
+            PlainRequirement::Permission(permission) => permission,
+            PlainRequirement::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
+            // An internal topic. Only an admin account without `topicPerms` and `groupPerms` meets this need.
+            PlainRequirement::Admin => Permission::DENY,
         };
         Some(Need {
             resource,
@@ -480,6 +496,7 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
     Some(needs.collect())
 }
 
-/// Codes of a broker that change what all its clients share, or show all their messages. They need an admin account. 4.9.8 has only 17, 25, 200,
-/// 207 and 215 here; it leaves 50 to 53 open, so any account can make itself admin.
+/// The broker request codes that need an admin account, because they change shared state or expose all clients'
+/// messages. RocketMQ 4.9.8 protects only 17, 25, 200, 207 and 215. It leaves the ACL requests (50 to 53) open, so any
+/// account can make itself admin.
 pub const BROKER_ADMIN_CODES: &[i32] = &Trait::Admin.codes::<{ Trait::Admin.count() }>();

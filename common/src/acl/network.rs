@@ -1,4 +1,4 @@
-//! The addresses for which an entry of a policy counts.
+//! An IP address or CIDR block, as used in the source addresses of ACL policies and in the list of trusted proxies.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,23 +14,23 @@ impl Network {
     /// Reads `10.0.0.7`, `10.0.0.0/8` or the same forms of IPv6.
     ///
     /// # Errors
-    /// What is expected instead.
+    /// A message that shows the accepted forms.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let wrong =
+        let invalid =
             || format!("`{text:.64}` is no address: write 10.0.0.7, 10.0.0.0/8 or fd00::/64");
         let Some((address, prefix_len)) = text.trim().split_once('/') else {
             return text
                 .trim()
                 .parse::<IpAddr>()
                 .map(Self::from)
-                .map_err(|_| wrong());
+                .map_err(|_| invalid());
         };
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let prefix_len: u32 = prefix_len.parse().map_err(|_| wrong())?;
+        let address: IpAddr = address.parse().map_err(|_| invalid())?;
+        let prefix_len: u32 = prefix_len.parse().map_err(|_| invalid())?;
         let (_, width) = bits_of(address);
-        // A block of IPv4-mapped addresses would never match, because clients count by their IPv4 address.
+        // A block of IPv4-mapped addresses would never match, because `contains` converts such addresses to IPv4.
         if prefix_len > width || address != address.to_canonical() {
-            return Err(wrong());
+            return Err(invalid());
         }
         Ok(Self {
             address,
@@ -41,14 +41,14 @@ impl Network {
     /// Whether this address is in the block.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let (own, width) = bits_of(self.address);
-        let (other, other_width) = bits_of(address.to_canonical());
+        let (network_bits, width) = bits_of(self.address);
+        let (address_bits, address_width) = bits_of(address.to_canonical());
         let host_bits = width - self.prefix_len.unwrap_or(width);
-        width == other_width && (own ^ other).unbounded_shr(host_bits) == 0
+        width == address_width && (network_bits ^ address_bits).unbounded_shr(host_bits) == 0
     }
 }
 
-/// The bits of an address, and their number.
+/// Returns the address as an integer, and its width in bits.
 fn bits_of(address: IpAddr) -> (u128, u32) {
     match address {
         IpAddr::V4(v4) => (v4.to_bits().into(), 32),

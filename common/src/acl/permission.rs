@@ -9,7 +9,7 @@ pub struct Permission(u8);
 impl Permission {
     /// No permission, whatever other bits are set.
     pub const DENY: Self = Self(1);
-    /// A need that PUB or SUB satisfies.
+    /// Used only as a requirement: either PUB or SUB satisfies it.
     pub const ANY: Self = Self(2);
     /// To publish.
     pub const PUB: Self = Self(4);
@@ -18,13 +18,13 @@ impl Permission {
     /// To publish and to subscribe.
     pub const PUB_SUB: Self = Self(12);
 
-    /// The permission of a byte.
+    /// Wraps RocketMQ's permission byte.
     #[must_use]
     pub const fn from_byte(byte: u8) -> Self {
         Self(byte)
     }
 
-    /// Its byte.
+    /// Returns RocketMQ's permission byte.
     #[must_use]
     pub const fn byte(self) -> u8 {
         self.0

@@ -1,24 +1,25 @@
-//! Translates the permissions of an account of `plain_acl.yml` into policies with the same meaning.
+//! Translates the permissions of an account in `plain_acl.yml` (RocketMQ 4's ACL file) into equivalent ACL 2.0
+//! policies, so that one evaluator serves both kinds of accounts.
 
 use std::collections::BTreeMap;
 
 use super::TRACE_TOPIC;
-use super::entry::{Decision, Entry, Kind, Pattern, can_exist};
+use super::entry::{Decision, Entry, ResourceKind, ResourcePattern, is_valid_resource_name};
 use super::permission::Permission;
-use super::policy::{Policies, owner_of};
+use super::policy::{Policies, owning_group};
 use super::right::Actions;
 
 /// The permissions of an account, as its file has them.
 #[derive(Debug, Clone)]
-pub(super) struct Permissions {
+pub(super) struct PlainPermissions {
     pub(super) default_topic: Permission,
     pub(super) default_group: Permission,
     pub(super) topics: BTreeMap<Box<str>, Permission>,
     pub(super) groups: BTreeMap<Box<str>, Permission>,
 }
 
-impl Permissions {
-    pub(super) fn has_lists(&self) -> bool {
+impl PlainPermissions {
+    pub(super) fn has_named_permissions(&self) -> bool {
         !self.topics.is_empty() || !self.groups.is_empty()
     }
 
@@ -26,20 +27,22 @@ impl Permissions {
         let mut custom = Vec::new();
         let mut defaults = Vec::new();
         for (kind, default, listed) in [
-            (Kind::Topic, self.default_topic, &self.topics),
-            (Kind::Group, self.default_group, &self.groups),
+            (ResourceKind::Topic, self.default_topic, &self.topics),
+            (ResourceKind::Group, self.default_group, &self.groups),
         ] {
-            defaults.push(entry(Pattern::all(Some(kind)), default));
+            defaults.push(entry(ResourcePattern::all(Some(kind)), default));
             for (name, &permission) in listed {
-                custom.push(entry(Pattern::named(kind, name), permission));
-                // A listed name gets nothing from elsewhere. In a policy, the actions that its entry lacks would.
-                let is_of_group = kind == Kind::Topic && owner_of(name).is_some();
-                let would_gain =
-                    |action| !permission.allows(action) && (is_of_group || default.allows(action));
+                custom.push(entry(ResourcePattern::named(kind, name), permission));
+                // In `plain_acl.yml`, a listed name gets only its listed permission. In a policy, other actions fall
+                // through to the default entry or to the owning group, so a Deny must stop them.
+                let is_retry_or_dlq = kind == ResourceKind::Topic && owning_group(name).is_some();
+                let would_gain = |action| {
+                    !permission.allows(action) && (is_retry_or_dlq || default.allows(action))
+                };
                 if permission != Permission::DENY
                     && (would_gain(Permission::PUB) || would_gain(Permission::SUB))
                 {
-                    defaults.push(entry(Pattern::named(kind, name), Permission::DENY));
+                    defaults.push(entry(ResourcePattern::named(kind, name), Permission::DENY));
                 }
             }
         }
@@ -49,33 +52,40 @@ impl Permissions {
         policies
     }
 
-    /// The line of the file that counts for a topic or group.
-    pub(super) fn line_for(&self, kind: Kind, name: &str) -> String {
+    /// The line of `plain_acl.yml` that applies to a topic or group, for display.
+    pub(super) fn line_for(&self, kind: ResourceKind, name: &str) -> String {
         match (kind, self.topics.get(name), self.groups.get(name)) {
-            (Kind::Topic, Some(listed), _) => format!("topicPerms: {name}={listed}"),
-            (Kind::Topic, None, _) => format!("defaultTopicPerm: {}", self.default_topic),
+            (ResourceKind::Topic, Some(listed), _) => format!("topicPerms: {name}={listed}"),
+            (ResourceKind::Topic, None, _) => format!("defaultTopicPerm: {}", self.default_topic),
             (_, _, Some(listed)) => format!("groupPerms: {name}={listed}"),
             (_, _, None) => format!("defaultGroupPerm: {}", self.default_group),
         }
     }
 
-    /// The policies of the user that this account becomes.
-    pub(super) fn migrated(&self) -> Policies {
-        // In this file `a*` matches nothing. Stored in a policy, it would be a prefix.
+    /// The policies that this account gets when it is migrated to an ACL 2.0 user.
+    pub(super) fn migrated_policies(&self) -> Policies {
+        // In `plain_acl.yml`, a name such as `a*` matches nothing. Stored in a policy it would be a prefix, so drop it.
         let mut valid = self.clone();
-        valid.topics.retain(|name, _| can_exist(Kind::Topic, name));
-        valid.groups.retain(|name, _| can_exist(Kind::Group, name));
+        valid
+            .topics
+            .retain(|name, _| is_valid_resource_name(ResourceKind::Topic, name));
+        valid
+            .groups
+            .retain(|name, _| is_valid_resource_name(ResourceKind::Group, name));
         let mut policies = valid.policies();
-        // Every account may send traces, but a user needs an entry.
+        // Every plain account may send message traces, but an ACL 2.0 user needs an entry for that.
         if !self.default_topic.allows(Permission::PUB) && !self.topics.contains_key(TRACE_TOPIC) {
-            let traces = entry(Pattern::named(Kind::Topic, TRACE_TOPIC), Permission::PUB);
+            let traces = entry(
+                ResourcePattern::named(ResourceKind::Topic, TRACE_TOPIC),
+                Permission::PUB,
+            );
             policies.default.merge(vec![traces]);
         }
         policies
     }
 }
 
-fn entry(pattern: Pattern, permission: Permission) -> Entry {
+fn entry(pattern: ResourcePattern, permission: Permission) -> Entry {
     if permission == Permission::DENY {
         Entry::new(Decision::Deny, Actions::ALL, pattern)
     } else {

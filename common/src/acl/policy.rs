@@ -1,4 +1,6 @@
-//! The evaluator: finds the entry that decides (`AclAuthorizationHandler` of RocketMQ 5.5). It allocates nothing.
+//! Evaluates an account's ACL policies: finds the Allow or Deny entry that decides an access, without allocating. The
+//! custom policy takes precedence over the default policy, and within a policy the most specific entry wins
+//! (`AclAuthorizationHandler` of RocketMQ 5.5).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -6,7 +8,7 @@ use std::net::IpAddr;
 
 use minimq_protocol::name::{group_of_dlq_topic, group_of_retry_topic};
 
-use super::entry::{Entry, Kind, Pattern};
+use super::entry::{Entry, ResourceKind, ResourcePattern};
 use super::right::Actions;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,24 +22,24 @@ pub(super) const POLICY_TYPES: [(PolicyType, &str); 2] = [
     (PolicyType::Default, "Default"),
 ];
 
-/// Asks for one of some actions on one resource.
+/// Asks whether any one of `actions` is allowed on a resource.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Question<'a> {
-    pub(super) kind: Kind,
+pub(super) struct AccessQuery<'a> {
+    pub(super) kind: ResourceKind,
     pub(super) name: &'a str,
     pub(super) actions: Actions,
 }
 
 /// The group that owns a retry or dead-letter topic.
-pub(super) fn owner_of(topic: &str) -> Option<&str> {
+pub(super) fn owning_group(topic: &str) -> Option<&str> {
     group_of_retry_topic(topic).or_else(|| group_of_dlq_topic(topic))
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Policy {
-    /// Sorted by type and name.
+    /// The entries for exact names, sorted by resource type and name.
     named: Vec<Entry>,
-    /// The most exact one first.
+    /// The entries for name prefixes, longest prefix first.
     prefixed: Vec<Entry>,
 }
 
@@ -48,7 +50,8 @@ impl Policy {
 
     /// Adds entries. They replace the earlier ones for the same resources.
     pub(super) fn merge(&mut self, entries: Vec<Entry>) {
-        let replaced: BTreeSet<&Pattern> = entries.iter().map(|entry| &entry.pattern).collect();
+        let replaced: BTreeSet<&ResourcePattern> =
+            entries.iter().map(|entry| &entry.pattern).collect();
         self.remove(|pattern| replaced.contains(pattern));
         for entry in entries {
             if entry.pattern.is_prefix {
@@ -69,18 +72,18 @@ impl Policy {
         });
     }
 
-    pub(super) fn remove(&mut self, is_meant: impl Fn(&Pattern) -> bool) {
-        self.named.retain(|entry| !is_meant(&entry.pattern));
-        self.prefixed.retain(|entry| !is_meant(&entry.pattern));
+    pub(super) fn remove(&mut self, should_remove: impl Fn(&ResourcePattern) -> bool) {
+        self.named.retain(|entry| !should_remove(&entry.pattern));
+        self.prefixed.retain(|entry| !should_remove(&entry.pattern));
     }
 
-    /// The most exact entry that fits.
-    fn find(&self, question: Question<'_>, addresses: &[IpAddr]) -> Option<&Entry> {
-        let Question {
+    /// The most specific entry that matches the query and the client's addresses.
+    fn find(&self, query: AccessQuery<'_>, addresses: &[IpAddr]) -> Option<&Entry> {
+        let AccessQuery {
             kind,
             name,
             actions,
-        } = question;
+        } = query;
         let covers = |entry: &&Entry| entry.pattern.covers(kind, name);
         let first = self.named.partition_point(|entry| {
             (entry.pattern.kind, &*entry.pattern.name) < (Some(kind), name)
@@ -88,7 +91,7 @@ impl Policy {
         let named = self.named.iter().skip(first).take_while(covers);
         named
             .chain(self.prefixed.iter().filter(covers))
-            .find(|entry| entry.actions.intersects(actions) && entry.counts_for(addresses))
+            .find(|entry| entry.actions.intersects(actions) && entry.applies_to(addresses))
     }
 }
 
@@ -100,8 +103,7 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    /// In the order in which they count.
-    pub(super) fn both(&self) -> [(PolicyType, &Policy); 2] {
+    pub(super) fn by_precedence(&self) -> [(PolicyType, &Policy); 2] {
         [
             (PolicyType::Custom, &self.custom),
             (PolicyType::Default, &self.default),
@@ -119,34 +121,35 @@ impl Policies {
         }
     }
 
-    /// The entry that decides, if one fits, and the question that it answers. For a group's topic without an entry of its
-    /// own, that is a question about the group.
+    /// Returns the query that was evaluated, and the deciding entry if one matches. A retry or dead-letter topic that
+    /// no entry names, in full or by prefix, is evaluated as a query about its consumer group.
     pub(super) fn decide<'q>(
         &self,
-        question: Question<'q>,
+        query: AccessQuery<'q>,
         addresses: &[IpAddr],
-    ) -> (Question<'q>, Option<(PolicyType, &Entry)>) {
-        let mut fitting = self
-            .both()
+    ) -> (AccessQuery<'q>, Option<(PolicyType, &Entry)>) {
+        let mut matching = self
+            .by_precedence()
             .into_iter()
-            .filter_map(|(kind, policy)| Some((kind, policy.find(question, addresses)?)));
-        let Some(group) = owner_of(question.name).filter(|_| question.kind == Kind::Topic) else {
-            return (question, fitting.next());
+            .filter_map(|(kind, policy)| Some((kind, policy.find(query, addresses)?)));
+        let Some(group) = owning_group(query.name).filter(|_| query.kind == ResourceKind::Topic)
+        else {
+            return (query, matching.next());
         };
-        if let Some(own) = fitting.find(|(_, entry)| !entry.pattern.name.is_empty()) {
-            return (question, Some(own));
+        if let Some(explicit_entry) = matching.find(|(_, entry)| !entry.pattern.name.is_empty()) {
+            return (query, Some(explicit_entry));
         }
-        let of_group = Question {
-            kind: Kind::Group,
+        let group_query = AccessQuery {
+            kind: ResourceKind::Group,
             name: group,
-            actions: sub_for_pub(question.actions),
+            actions: replace_pub_with_sub(query.actions),
         };
-        self.decide(of_group, addresses)
+        self.decide(group_query, addresses)
     }
 }
 
-/// Sending to a group's topic is a part of consuming.
-fn sub_for_pub(actions: Actions) -> Actions {
+/// Sending to a group's retry or dead-letter topic is part of consuming, so it needs SUB on the group.
+fn replace_pub_with_sub(actions: Actions) -> Actions {
     Actions::NAMED
         .into_iter()
         .filter(|(action, _)| actions.intersects(*action))

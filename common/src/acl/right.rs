@@ -1,4 +1,5 @@
-//! The terms in which the table of needs asks the evaluator.
+//! `Right`: an access right that a request needs on a topic, a group or the cluster. A right is stated for both kinds
+//! of accounts: as actions for the users of ACL 2.0, and as a permission for the accounts of `plain_acl.yml`.
 
 use std::ops::BitOr;
 
@@ -11,7 +12,7 @@ pub enum Target<'a> {
     Topic(&'a str),
     /// A consumer group.
     Group(&'a str),
-    /// The cluster of the server that is asked.
+    /// The cluster of the server that receives the request.
     Cluster,
 }
 
@@ -20,7 +21,7 @@ pub enum Target<'a> {
 pub struct Actions(u8);
 
 impl Actions {
-    /// No action. No policy grants a right with it, so only a Super user has that right.
+    /// The empty set. No policy can grant a right with no actions, so only Super users (administrators) have it.
     pub const NONE: Self = Self(0);
     /// To send.
     pub const PUB: Self = Self(1);
@@ -32,7 +33,7 @@ impl Actions {
     pub const UPDATE: Self = Self(8);
     /// To delete a topic or group.
     pub const DELETE: Self = Self(16);
-    /// To read settings, figures or single messages.
+    /// To read settings, stats or single messages.
     pub const GET: Self = Self(32);
     /// To see a name in a list.
     pub const LIST: Self = Self(64);
@@ -78,9 +79,9 @@ impl BitOr for Actions {
     }
 }
 
-/// What gives a right to an account of `plain_acl.yml`, which has no actions but PUB and SUB.
+/// What an account of `plain_acl.yml` must have to hold a right. That file knows only PUB, SUB and admin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Plain {
+pub enum PlainRequirement {
     /// This permission on the topic or group.
     Permission(Permission),
     /// `admin: true`.
@@ -90,12 +91,12 @@ pub enum Plain {
 /// One right that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Right<'a> {
-    /// What it applies to.
+    /// The resource that is accessed.
     pub target: Target<'a>,
-    /// A user of ACL 2.0 needs one of these.
+    /// A user of ACL 2.0 needs any one of these actions.
     pub actions: Actions,
     /// What an account of `plain_acl.yml` needs.
-    pub plain: Plain,
+    pub plain: PlainRequirement,
 }
 
 impl Right<'_> {
@@ -103,6 +104,6 @@ impl Right<'_> {
     pub const ADMIN: Self = Self {
         target: Target::Cluster,
         actions: Actions::NONE,
-        plain: Plain::Admin,
+        plain: PlainRequirement::Admin,
     };
 }

@@ -1,4 +1,5 @@
-//! What the sender of one request may do. Each question is put to the rules that are in force at that moment.
+//! `Rights`: the handle with which request handlers check what an authenticated caller may do. Every check uses the
+//! current ACL rules, so a revocation also affects requests in flight.
 
 use std::sync::Arc;
 
@@ -13,19 +14,19 @@ use minimq_protocol::{Command, MessageView, name};
 
 use super::AccessControl;
 use super::check::{Caller, Denied};
-use super::level::{Level, is_internal_topic, is_topic_of_group};
-use super::needs::{Ask, asks_of, rights_in_fields};
-use super::right::{Plain, Right};
+use super::level::{AccessLevel, is_internal_topic, is_retry_or_dlq_topic};
+use super::needs::{Requirement, requirements_of, rights_in_fields};
+use super::right::{PlainRequirement, Right};
 
 /// The most bytes that the property `RETRY_TOPIC` takes, with its separators.
-const ROOM_FOR_ORIGIN: usize = property::RETRY_TOPIC.len() + 2 + u8::MAX as usize;
+const MAX_RETRY_TOPIC_PROPERTY_LEN: usize = property::RETRY_TOPIC.len() + 2 + u8::MAX as usize;
 
 /// The rights of a caller whose signature has been checked.
 #[derive(Debug, Clone)]
 pub struct Rights(Option<Arc<(Arc<AccessControl>, Caller)>>);
 
 impl Rights {
-    /// Of every caller while access control is off, and of the server itself.
+    /// The rights of the server itself, and of every caller while access control is off.
     pub const UNLIMITED: Self = Self(None);
 
     /// The rights of this caller.
@@ -34,13 +35,13 @@ impl Rights {
         Self(Some(Arc::new((control.clone(), caller))))
     }
 
-    /// `None` without access control.
+    /// The authenticated caller, or `None` for unlimited rights.
     #[must_use]
     pub fn caller(&self) -> Option<&Caller> {
         self.0.as_deref().map(|(_, caller)| caller)
     }
 
-    /// Whether both have signed with one account.
+    /// Whether both callers use the same account.
     #[must_use]
     pub fn is_same_account(&self, other: &Self) -> bool {
         self.caller().map(Caller::name) == other.caller().map(Caller::name)
@@ -57,7 +58,7 @@ impl Rights {
         }
     }
 
-    /// Whether the caller has all these rights. A missing one is no refusal for the audit log.
+    /// Whether the caller has all these rights. Unlike `require`, writes no audit line.
     pub fn allows<'a>(&self, needed: impl IntoIterator<Item = Right<'a>>) -> bool {
         self.0.as_deref().is_none_or(|(control, caller)| {
             needed
@@ -72,35 +73,36 @@ impl Rights {
         self.allows([Right::ADMIN])
     }
 
-    /// Whether an answer may have an entry that needs these rights. Admins get whole tables even if they have lists of topics,
-    /// because slaves and exports copy them.
-    pub fn shows<'a>(&self, needed: impl IntoIterator<Item = Right<'a>>) -> bool {
+    /// Whether a listing may include an entry that needs these rights. Admins see everything, even if their account has
+    /// per-topic permissions, because slaves and exports copy whole tables.
+    pub fn may_list<'a>(&self, needed: impl IntoIterator<Item = Right<'a>>) -> bool {
         self.is_admin() || self.allows(needed)
     }
 
-    /// Whether an answer may have figures of a topic.
+    /// Whether an answer may include stats of a topic.
     #[must_use]
     pub fn sees_topic(&self, topic: &str) -> bool {
-        self.shows([Level::See.on_topic(topic)])
+        self.may_list([AccessLevel::Describe.on_topic(topic)])
     }
 
-    /// Whether an answer may have figures of a group.
+    /// Whether an answer may include stats of a group.
     #[must_use]
     pub fn sees_group(&self, group: &str) -> bool {
-        self.shows([Level::See.on_group(group)])
+        self.may_list([AccessLevel::Describe.on_group(group)])
     }
 
-    /// Whether an answer may have figures of a group in a topic.
+    /// Whether an answer may include stats of a group in a topic.
     #[must_use]
-    pub fn sees(&self, group: &str, topic: &str) -> bool {
-        self.shows(Level::See.on_both(group, topic))
+    pub fn sees_group_in_topic(&self, group: &str, topic: &str) -> bool {
+        self.may_list(AccessLevel::Describe.on_both(group, topic))
     }
 
-    /// The rights that a stored message needs: on the topic that it is in or waits for, and for a retry or dead letter also on the
-    /// topic that it came from. A sender can set any property, so each counts only in the topics where brokers and consumers set it.
+    /// The rights needed to access a stored message: on its topic (its destination, if it waits in an internal topic),
+    /// and for a retry or dead letter also on its original topic. A sender can set any property, so a property is
+    /// trusted only in the topics where brokers and consumers set it.
     pub fn on_message<'m>(
         &self,
-        level: Level,
+        level: AccessLevel,
         message: &'m MessageView,
     ) -> impl Iterator<Item = Right<'m>> + use<'m> {
         let properties = message.properties();
@@ -114,13 +116,13 @@ impl Rights {
             properties.get(property::RECONSUME_TIME).is_some()
                 && self.allows([level.on_topic(&full)])
         };
-        let origin = is_topic_of_group(topic)
+        let origin = is_retry_or_dlq_topic(topic)
             .then(|| properties.get(property::RETRY_TOPIC))
             .flatten()
             .filter(|origin| !is_allowed_in_namespace(origin));
-        // A letter whose properties had no room for its origin may come from any topic.
+        // A dead letter whose properties had no room for `RETRY_TOPIC` may come from any topic.
         let is_origin_unknown = topic.starts_with(name::DLQ_PREFIX)
-            && properties.as_bytes().len() > MAX_PROPERTIES_LEN - ROOM_FOR_ORIGIN
+            && properties.as_bytes().len() > MAX_PROPERTIES_LEN - MAX_RETRY_TOPIC_PROPERTY_LEN
             && properties.get(property::RETRY_TOPIC).is_none();
         [topic]
             .into_iter()
@@ -129,28 +131,29 @@ impl Rights {
             .chain(is_origin_unknown.then_some(Right::ADMIN))
     }
 
-    /// How many of these messages a consumer may get, from the first one on. None is skipped, because its group would lose it.
+    /// The length of the prefix of `messages` that the caller may consume. A forbidden message is not skipped, because
+    /// the group would lose it.
     ///
     /// # Errors
-    /// It may not get the first one.
-    pub fn consumable(&self, messages: &[MessageView]) -> Result<usize, Denied> {
+    /// The caller may not consume the first message.
+    pub fn consumable_prefix_len(&self, messages: &[MessageView]) -> Result<usize, Denied> {
         let Some((first, others)) = messages.split_first() else {
             return Ok(0);
         };
-        self.require(self.on_message(Level::Consume, first))?;
+        self.require(self.on_message(AccessLevel::Consume, first))?;
         let is_allowed =
-            |message: &&MessageView| self.allows(self.on_message(Level::Consume, message));
+            |message: &&MessageView| self.allows(self.on_message(AccessLevel::Consume, message));
         Ok(1 + others.iter().take_while(is_allowed).count())
     }
 
-    /// Whether the right on this topic is not enough for its messages.
+    /// Whether each message of this topic needs its own check, because it comes from another topic.
     #[must_use]
     pub fn checks_each_message_of(&self, topic: &str) -> bool {
-        self.0.is_some() && is_topic_of_group(topic)
+        self.0.is_some() && is_retry_or_dlq_topic(topic)
     }
 
     /// Runs `check` now and after each change of the rules, and returns its first refusal.
-    pub async fn withdrawn(&self, check: impl Fn(&Self) -> Result<(), Denied>) -> Denied {
+    pub async fn wait_until_denied(&self, check: impl Fn(&Self) -> Result<(), Denied>) -> Denied {
         if let Some((control, _)) = self.0.as_deref() {
             let mut changes = control.changes();
             loop {
@@ -165,17 +168,17 @@ impl Rights {
         std::future::pending().await
     }
 
-    /// Checks the rights on all that a request names, in its fields and in its body.
+    /// Checks the rights on all topics and groups that a request names in its fields and in its body.
     ///
     /// # Errors
     /// As [`Rights::require`].
     pub fn require_named(&self, command: &Command) -> Result<(), Denied> {
         self.require(rights_in_fields(command.code, |name| command.ext.get(name)))?;
-        for ask in asks_of(command.code).unwrap_or_default() {
-            if let Ask::Body(level) = *ask {
-                let names = BodyNames::of(command).unwrap_or_default();
+        for requirement in requirements_of(command.code).unwrap_or_default() {
+            if let Requirement::Body(level) = *requirement {
+                let names = BodyResources::of(command).unwrap_or_default();
                 // The handler refuses a body that it cannot read.
-                if level.plain() == Plain::Admin
+                if level.plain() == PlainRequirement::Admin
                     && names.groups.is_empty()
                     && names.topics.is_empty()
                 {
@@ -185,9 +188,9 @@ impl Rights {
                 self.require(names.topics.iter().map(|topic| level.on_topic(topic)))?;
                 self.require(
                     names
-                        .sent_to
+                        .producer_topics
                         .iter()
-                        .map(|topic| Level::Send.on_topic(topic)),
+                        .map(|topic| AccessLevel::Send.on_topic(topic)),
                 )?;
             }
         }
@@ -195,16 +198,16 @@ impl Rights {
     }
 }
 
-/// What the body of a request names.
+/// The groups and topics named in the body of a request.
 #[derive(Default)]
-struct BodyNames {
+struct BodyResources {
     groups: Vec<String>,
     topics: Vec<String>,
-    /// The producer groups of an SDK client, which are its topics.
-    sent_to: Vec<String>,
+    /// The topics that a gRPC SDK client sends to. Its heartbeat lists them as producer groups.
+    producer_topics: Vec<String>,
 }
 
-impl BodyNames {
+impl BodyResources {
     fn of(command: &Command) -> Option<Self> {
         let body = &command.body;
         let mut names = Self::default();
@@ -214,11 +217,15 @@ impl BodyNames {
                 for consumer in heartbeat.consumer_data_set {
                     names.groups.push(consumer.group_name);
                     let subscriptions = consumer.subscription_data_set.into_iter();
-                    names.topics.extend(subscriptions.map(|one| one.topic));
+                    names
+                        .topics
+                        .extend(subscriptions.map(|subscription| subscription.topic));
                 }
                 if command.ext.contains(SDK_PEER) {
                     let producers = heartbeat.producer_data_set.into_iter();
-                    names.sent_to.extend(producers.map(|one| one.group_name));
+                    names
+                        .producer_topics
+                        .extend(producers.map(|producer| producer.group_name));
                 }
             }
             request::BATCH_ACK_MESSAGE => {
@@ -243,7 +250,7 @@ impl BodyNames {
                 let topics = TopicsToSet::from_json(body).ok()?.topics;
                 names
                     .topics
-                    .extend(topics.iter().map(|one| one.topic_name.clone()));
+                    .extend(topics.iter().map(|topic| topic.topic_name.clone()));
             }
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
                 names
@@ -254,7 +261,7 @@ impl BodyNames {
                 let groups = GroupsToSet::from_json(body).ok()?.groups;
                 names
                     .groups
-                    .extend(groups.iter().map(|one| one.group_name.clone()));
+                    .extend(groups.iter().map(|group| group.group_name.clone()));
             }
             _ => return None,
         }

@@ -1,4 +1,5 @@
-//! The accounts of all ACL files and the users together, ready for checks.
+//! The compiled access-control rules: the accounts of all `plain_acl.yml` files and the users of ACL 2.0, validated and
+//! merged into one table that request checks read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -7,14 +8,14 @@ use std::sync::Arc;
 use minimq_protocol::acl_signature::{Proof, SigningKey};
 
 use super::address::AddressList;
-use super::file::{AccountText, FileText, Secret};
+use super::file::{RawAccount, RawAclFile, Secret};
 use super::permission::Permission;
-use super::plain::Permissions;
+use super::plain::PlainPermissions;
 use super::policy::Policies;
 use super::users::{User, Users};
 
 /// Access keys and secrets must be longer than this, counted in UTF-16 units as in Java.
-const LONGER_THAN: usize = 6;
+const MIN_KEY_LEN_EXCLUSIVE: usize = 6;
 
 /// The rules in force.
 #[derive(Debug, Clone, Default)]
@@ -28,22 +29,22 @@ pub(super) struct Rules {
 pub(super) struct Account {
     pub(super) secret: Secret,
     pub(super) signing_key: SigningKey,
-    /// Differs for each secret.
+    /// A hash of the secret, used to detect that the secret has changed.
     pub(super) fingerprint: Proof,
     pub(super) white_list: AddressList,
     pub(super) admin: bool,
     pub(super) is_enabled: bool,
     pub(super) policies: Arc<Policies>,
-    /// What `policies` was translated from. `None` for a user.
-    pub(super) plain: Option<Permissions>,
+    /// The `plain_acl.yml` permissions from which `policies` was translated. `None` for a user of ACL 2.0.
+    pub(super) plain: Option<PlainPermissions>,
 }
 
 impl Rules {
-    /// Adds users. Each takes the place of an account with its name.
+    /// Adds users. A user overrides an account with the same name.
     pub(super) fn add_users(&mut self, users: &Users) {
         for (name, user) in &users.by_name {
             self.accounts
-                .insert(name.as_str().into(), Arc::new(Account::of_user(user)));
+                .insert(name.as_str().into(), Arc::new(Account::from_user(user)));
         }
     }
 
@@ -51,9 +52,9 @@ impl Rules {
     /// but not wrong to `warn`.
     ///
     /// # Errors
-    /// Path, account and field of an error.
-    pub(super) fn of<'a>(
-        files: impl IntoIterator<Item = (&'a Path, &'a FileText)>,
+    /// A message with the path, account and field of the first invalid value.
+    pub(super) fn compile<'a>(
+        files: impl IntoIterator<Item = (&'a Path, &'a RawAclFile)>,
         mut warn: impl FnMut(String),
     ) -> Result<Self, String> {
         let mut rules = Self::default();
@@ -69,7 +70,7 @@ impl Rules {
                 let in_file =
                     |message: String| format!("{}: account `{name}`: {message}", path.display());
                 let compiled =
-                    Account::of(account, |message| warn(in_file(message))).map_err(in_file)?;
+                    Account::compile(account, |message| warn(in_file(message))).map_err(in_file)?;
                 if rules.accounts.contains_key(name) {
                     warn(in_file(
                         "stands more than once; the first one counts".into(),
@@ -86,7 +87,7 @@ impl Rules {
     pub(super) fn digest(&self, with_secrets: bool) -> String {
         let sorted = |list: &BTreeMap<Box<str>, Permission>| -> BTreeMap<_, _> {
             list.iter()
-                .map(|(name, has)| (name.clone(), has.byte()))
+                .map(|(name, permission)| (name.clone(), permission.byte()))
                 .collect()
         };
         let mut accounts = BTreeMap::new();
@@ -96,14 +97,14 @@ impl Rules {
             if let Some(plain) = &account.plain {
                 let content = (
                     secret,
-                    account.white_list.sorted(),
+                    account.white_list.sorted_entries(),
                     account.admin,
                     [plain.default_topic, plain.default_group].map(Permission::byte),
                     [&plain.topics, &plain.groups].map(sorted),
                 );
                 accounts.insert(name, content);
             } else {
-                let entries = account.policies.both().map(|(_, policy)| {
+                let entries = account.policies.by_precedence().map(|(_, policy)| {
                     policy
                         .entries()
                         .map(ToString::to_string)
@@ -112,8 +113,8 @@ impl Rules {
                 users.insert(name, (secret, account.admin, account.is_enabled, entries));
             }
         }
-        let mut all = format!("{:?}", (self.white_list.sorted(), accounts));
-        // Without users, the hash equals that of a member whose release has none.
+        let mut all = format!("{:?}", (self.white_list.sorted_entries(), accounts));
+        // Without users, the hash must equal that of a server whose release does not support users.
         if !users.is_empty() {
             all.push_str(&format!("{users:?}"));
         }
@@ -123,7 +124,7 @@ impl Rules {
 }
 
 impl Account {
-    fn of(text: &AccountText, mut warn: impl FnMut(String)) -> Result<Self, String> {
+    fn compile(text: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
         let secret = text.secret_key.as_ref().map_or("", |secret| &secret.0);
         check_length("accessKey", text.access_key.as_deref().unwrap_or_default())?;
         check_length("secretKey", secret)?;
@@ -154,15 +155,15 @@ impl Account {
         let mut list = |field: &str, items: &Option<Vec<String>>| {
             let mut list = BTreeMap::new();
             for item in items.iter().flatten() {
-                let (name, text) =
-                    split_item(item).ok_or_else(|| format!("{field}: {}", not_an_item(item)))?;
+                let (name, text) = split_item(item)
+                    .ok_or_else(|| format!("{field}: {}", invalid_item_message(item)))?;
                 list.insert(name.into(), permission(field, text));
             }
             Ok::<_, String>(list)
         };
         let topics = list("topicPerms", &text.topic_perms)?;
         let groups = list("groupPerms", &text.group_perms)?;
-        let permissions = Permissions {
+        let permissions = PlainPermissions {
             default_topic,
             default_group,
             topics,
@@ -177,11 +178,11 @@ impl Account {
         Ok(Self {
             white_list,
             plain: Some(permissions),
-            ..Self::of_user(&as_user)
+            ..Self::from_user(&as_user)
         })
     }
 
-    fn of_user(user: &User) -> Self {
+    fn from_user(user: &User) -> Self {
         let signing_key = SigningKey::new(&user.password.0);
         Self {
             secret: user.password.clone(),
@@ -198,25 +199,25 @@ impl Account {
 
 /// Refuses access keys and secrets that are too short. The error does not show them.
 pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
-    if text.encode_utf16().take(LONGER_THAN + 1).count() > LONGER_THAN {
+    if text.encode_utf16().take(MIN_KEY_LEN_EXCLUSIVE + 1).count() > MIN_KEY_LEN_EXCLUSIVE {
         return Ok(());
     }
     Err(format!(
-        "{field} must be longer than {LONGER_THAN} characters"
+        "{field} must be longer than {MIN_KEY_LEN_EXCLUSIVE} characters"
     ))
 }
 
 /// Refuses an item that is not `name=perm` with a known permission.
-pub(super) fn check_item(item: &str) -> Result<(), String> {
+pub(super) fn check_permission_item(item: &str) -> Result<(), String> {
     let known = split_item(item).is_some_and(|(_, text)| Permission::parse(text).is_some());
     if known {
         Ok(())
     } else {
-        Err(not_an_item(item))
+        Err(invalid_item_message(item))
     }
 }
 
-fn not_an_item(item: &str) -> String {
+fn invalid_item_message(item: &str) -> String {
     format!("`{item}` is wrong: expected name=perm with DENY, PUB, SUB or PUB|SUB")
 }
 

@@ -1,5 +1,6 @@
-//! The accounts with which the servers of a node sign. They come from the cluster's key and not from its users, so that a new key
-//! works even if nobody can change the users any more.
+//! Reads the service accounts with which the servers of a `minimq node` sign their requests. The accounts are derived
+//! from the cluster's secret key and kept apart from the ordinary users, so that a new key works even if nobody can
+//! change the users any more.
 
 use std::path::Path;
 
@@ -12,8 +13,9 @@ use crate::properties_file::PropertiesFile;
 /// The file with a line `NAME=SECRET` for each account. It lies beside `users.json`, and is read only at a start.
 pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
 
-/// The accounts beside this file of users, as Super users. Only nodes have any.
-pub(super) fn read_beside(users_file: &Path) -> Result<Users, AclFileError> {
+/// Reads the service accounts in the folder of `users_file`, as Super users (administrators). Only a `minimq node` has
+/// that file; without it the result is empty.
+pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileError> {
     let path = users_file.with_file_name(SERVER_ACCOUNTS_FILE);
     let mut users = Users::default();
     let bytes = match std::fs::read(&path) {
@@ -21,17 +23,17 @@ pub(super) fn read_beside(users_file: &Path) -> Result<Users, AclFileError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(users),
         Err(source) => return Err(AclFileError::Unreadable { path, source }),
     };
-    let wrong =
+    let invalid =
         |error: &dyn std::fmt::Display| AclFileError::Wrong(format!("{}: {error}", path.display()));
     for entry in PropertiesFile::parse(&bytes)
-        .map_err(|error| wrong(&error))?
+        .map_err(|error| invalid(&error))?
         .entries()
     {
         let mut user = UserInfo::default();
         user.username = entry.key.to_owned();
         user.password = Some(entry.value.to_owned());
         user.user_type = Some("Super".to_owned());
-        users.create(&user, true).map_err(|error| wrong(&error))?;
+        users.create(&user, true).map_err(|error| invalid(&error))?;
     }
     Ok(users)
 }

@@ -1,4 +1,5 @@
-//! The settings of ACL 2.0.
+//! The server settings for ACL 2.0 (RocketMQ 5's users and policies), including the requests that are exempt from
+//! authentication or authorization.
 
 use std::path::PathBuf;
 
@@ -9,17 +10,17 @@ use super::network::Network;
 /// How a server checks users.
 #[derive(Debug, Clone, Default)]
 pub struct UserSettings {
-    /// The file of the users.
+    /// The path of `users.json`.
     pub file: PathBuf,
     /// The name that `Cluster:` entries must cover.
     pub cluster: String,
-    /// Whether policies count. Otherwise a correct signature is enough.
+    /// Whether policies are enforced. Otherwise a correct signature is enough.
     pub authorizes: bool,
     /// Requests whose signature is not checked.
     pub without_authentication: Exemptions,
     /// Requests whose rights are not checked.
     pub without_authorization: Exemptions,
-    /// Proxies that are believed when they name the address of their client.
+    /// Proxies that are trusted to report their client's address.
     pub trusted_proxies: Vec<Network>,
 }
 
@@ -27,37 +28,37 @@ pub struct UserSettings {
 #[derive(Debug, Clone, Default)]
 pub struct Exemptions {
     codes: Vec<i32>,
-    codes_of_sdks: Vec<i32>,
+    sdk_codes: Vec<i32>,
 }
 
 impl Exemptions {
     /// Reads request codes and full names of gRPC request messages, separated by commas.
     ///
     /// # Errors
-    /// The item that is neither.
+    /// A message that names the first item that is neither a code nor a known name.
     pub fn parse(list: &str) -> Result<Self, String> {
-        let mut all = Self::default();
+        let mut exemptions = Self::default();
         for item in list
             .split(',')
             .map(str::trim)
             .filter(|item| !item.is_empty())
         {
             if let Ok(code) = item.parse() {
-                all.codes.push(code);
-            } else if let Some(codes) = codes_of_call(item) {
-                all.codes_of_sdks.extend(codes);
+                exemptions.codes.push(code);
+            } else if let Some(codes) = codes_for_grpc_request(item) {
+                exemptions.sdk_codes.extend(codes);
             } else {
                 return Err(format!(
                     "`{item}` is neither a request code nor a name such as apache.rocketmq.v2.QueryRouteRequest"
                 ));
             }
         }
-        Ok(all)
+        Ok(exemptions)
     }
 
-    pub(super) fn contains(&self, code: i32, is_of_sdk: bool) -> bool {
-        let codes = if is_of_sdk {
-            &self.codes_of_sdks
+    pub(super) fn contains(&self, code: i32, is_from_sdk: bool) -> bool {
+        let codes = if is_from_sdk {
+            &self.sdk_codes
         } else {
             &self.codes
         };
@@ -65,8 +66,9 @@ impl Exemptions {
     }
 }
 
-/// The requests that a proxy makes for a gRPC call. Any client can pose as a proxy, so a broker goes by these.
-fn codes_of_call(message: &str) -> Option<&'static [i32]> {
+/// The request codes that a proxy sends to brokers for a gRPC request. Any client can pose as a proxy, so a broker
+/// decides exemptions by these codes, not by a claimed gRPC call.
+fn codes_for_grpc_request(message: &str) -> Option<&'static [i32]> {
     Some(match message.strip_prefix("apache.rocketmq.v2.")? {
         "QueryRouteRequest" | "QueryAssignmentRequest" => &[request::DESCRIBE_FOR_SDK],
         "HeartbeatRequest" | "TelemetryCommand" => {

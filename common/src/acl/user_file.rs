@@ -1,5 +1,8 @@
-//! `users.json`, which holds users and policies in the form of their requests. They stay out of the journal, since whoever
-//! copies the log would get the passwords.
+//! Reads, polls and writes `users.json`, which holds the ACL 2.0 users and policies in the JSON form of their admin
+//! requests. Users are not stored in the commit log, because anyone who replicates the log would get the passwords.
+//!
+//! The file may be a local copy of the users in the catalog (the cluster-wide metadata) or on the master. A revocation
+//! of rights takes effect even if the file cannot be written, and is saved later.
 
 use std::fmt::Write;
 use std::fs;
@@ -13,19 +16,21 @@ use minimq_protocol::internal::catalog::map::Version;
 use minimq_protocol::json::{self, BodyError, Flavour, FromValue, Limits, ToJson, Value, Writer};
 
 use super::file::Secret;
-use super::files::{AclFileError, Poll, Stamp};
-use super::users::{Origin, UserError, Users};
+use super::files::{AclFileError, FileStamp, Poll};
+use super::users::{CatalogOrigin, UserError, Users};
 use super::{AccessControl, audit};
 use crate::atomic_file::write_private_with_backup;
 use crate::user_text;
 
 /// The name of the file.
 pub const USERS_FILE: &str = "users.json";
-/// Each change writes the whole file, and a list of all entries must fit into a frame.
+/// The size limit of the JSON. Each change writes the whole file, and a list of all entries must fit into a frame.
 const MAX_LEN: usize = 8 << 20;
-/// Leaves room for Deny entries in a full file. A change that adds no user, entry or address has no limit.
+/// The higher limit for adding Deny entries, so that they fit into a full file. A change that adds no user, entry or
+/// address has no limit.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// What was written must be readable, and writing adds the members that a handwritten file leaves out.
+/// Parser limits without a cap on nodes. A saved file must stay readable, and saving adds the JSON members that a
+/// handwritten file omits.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -33,26 +38,27 @@ const FILE_LIMITS: Limits = Limits {
 
 pub(super) struct UserFile {
     path: PathBuf,
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     pub(super) users: Arc<Users>,
-    /// Why the present content of the file is not in force.
-    pub(super) fault: Option<String>,
-    unstored: Option<Unstored>,
+    /// Why the current content of the file could not be applied.
+    pub(super) load_error: Option<String>,
+    unsaved: Option<UnsavedRevocations>,
     /// See [`declare_only_writer`].
     is_only_writer: bool,
 }
 
-/// The users in force have withdrawals that the file lacks.
-struct Unstored {
+/// Exists while the active users have revocations that could not be written to the file.
+struct UnsavedRevocations {
     /// The users when the file was last read or written.
     in_file: Arc<Users>,
     cause: String,
 }
 
 impl UserFile {
-    /// A missing file has no users. A damaged one is an error: its `.bak` may hold rights that were withdrawn.
+    /// A missing file means no users. A corrupt file is an error, with no fallback to its `.bak`, which may hold rights
+    /// that were revoked.
     pub(super) fn open(path: &Path) -> Result<Self, AclFileError> {
-        let stamp = Stamp::of(path).ok();
+        let stamp = FileStamp::of(path).ok();
         let users = match read(path) {
             Err(AclFileError::Unreadable { source, .. })
                 if source.kind() == ErrorKind::NotFound =>
@@ -65,21 +71,21 @@ impl UserFile {
             path: path.into(),
             stamp,
             users: Arc::new(users),
-            fault: None,
-            unstored: None,
+            load_error: None,
+            unsaved: None,
             is_only_writer: false,
         })
     }
 
-    /// Reads the file again if something else has changed it, and stores the withdrawals that it lacks.
+    /// Rereads the file if something else has changed it, and retries writing unsaved revocations.
     pub(super) fn poll(&mut self) -> Poll {
         let outcome = self.read_if_changed();
-        // A damaged file may be an edit in progress.
-        if self.unstored.is_some() && self.fault.is_none() {
+        // Do not overwrite an invalid file: it may be an edit in progress.
+        if self.unsaved.is_some() && self.load_error.is_none() {
             let users = Users::clone(&self.users);
             match self.write(&users) {
-                Ok(()) => audit::own_change("store the withdrawn rights"),
-                Err(error) => self.keep_unstored(users, error.to_string()),
+                Ok(()) => audit::log_local_change("store the withdrawn rights"),
+                Err(error) => self.keep_unsaved(users, error.to_string()),
             }
         }
         outcome
@@ -87,58 +93,63 @@ impl UserFile {
 
     /// Whether the file was written, replaced or removed since this server last read or wrote it.
     fn has_changed(&self) -> bool {
-        Stamp::of(&self.path).ok() != self.stamp
+        FileStamp::of(&self.path).ok() != self.stamp
     }
 
     fn read_if_changed(&mut self) -> Poll {
-        if self.fault.is_none() && !self.has_changed() {
+        if self.load_error.is_none() && !self.has_changed() {
             return Poll::Unchanged;
         }
-        self.stamp = Stamp::of(&self.path).ok();
+        self.stamp = FileStamp::of(&self.path).ok();
         match read(&self.path) {
             Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
-                // A generated file may lack these names.
+                // Keep the names of the users created at startup, which a generated file may lack.
                 users.migrated.extend(self.users.migrated.iter().cloned());
                 if users.origin.is_none() {
-                    users.origin = self.users.origin.clone().map(Origin::of_unknown_age);
+                    users.origin = self.users.origin.clone().map(CatalogOrigin::of_unknown_age);
                 }
-                if let Some(unstored) = &mut self.unstored {
-                    let before = std::mem::replace(&mut unstored.in_file, Arc::new(users.clone()));
+                if let Some(unsaved) = &mut self.unsaved {
+                    let before = std::mem::replace(&mut unsaved.in_file, Arc::new(users.clone()));
                     users.reapply(&before, &self.users);
                 }
                 self.users = Arc::new(users);
-                self.fault = None;
-                audit::own_change(&format!("read the changed {}", self.path.display()));
+                self.load_error = None;
+                audit::log_local_change(&format!("read the changed {}", self.path.display()));
                 Poll::Reloaded
             }
             Err(error) => {
                 let fault = Some(error.to_string());
-                if fault != self.fault {
+                if fault != self.load_error {
                     tracing::error!("access control: the users of before stay in force: {error}");
                 }
-                self.fault = fault;
+                self.load_error = fault;
                 Poll::Kept
             }
         }
     }
 
-    /// Whether `read` is older than the catalog's users that are in force. Such a file counts only if it was edited to withdraw rights.
-    fn is_rolled_back_by(&self, read: &Users) -> bool {
-        let Some(own) = self.users.catalog_version() else {
+    /// Whether applying `from_file` would roll the active users back to an older catalog state. An older file is
+    /// accepted only if it was edited by hand and only revokes rights.
+    fn is_rolled_back_by(&self, from_file: &Users) -> bool {
+        let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // For a server that only reads the file, its broker may have undone an edit, or have gone over to a rebuilt catalog.
-        let is_older = match read.catalog_version() {
+        // If this server only reads the file, the broker that writes it may have undone an edit or switched to a
+        // rebuilt catalog. Neither is a rollback.
+        let is_older = match from_file.catalog_version() {
             _ if !self.is_only_writer && self.users.are_edited() => false,
-            Some(version) if version.id == own.id => version.revision < own.revision,
+            Some(version) if version.id == active_version.id => {
+                version.revision < active_version.revision
+            }
             Some(_) => self.is_only_writer,
             None => true,
         };
-        let is_handwritten = || read.origin.is_none() || read.are_edited();
-        let only_withdraws =
-            || read.grant_no_more_than(&self.users) && read.have_passwords_of(&self.users);
-        is_older && !read.has_same_users(&self.users) && !(is_handwritten() && only_withdraws())
+        let is_handwritten = || from_file.origin.is_none() || from_file.are_edited();
+        let only_revokes = || {
+            from_file.grant_no_more_than(&self.users) && from_file.have_passwords_of(&self.users)
+        };
+        is_older && !from_file.has_same_users(&self.users) && !(is_handwritten() && only_revokes())
     }
 
     fn refuse_rollback(&mut self) -> Poll {
@@ -147,55 +158,56 @@ impl UserFile {
              reaches the catalog or its master",
             self.path.display()
         );
-        if self.fault.as_ref() == Some(&fault) {
+        if self.load_error.as_ref() == Some(&fault) {
             return Poll::Kept;
         }
         tracing::warn!("access control: {fault}");
-        self.fault = Some(fault);
-        // Masters and slaves repair their file when the users in force are another instance than the one that they have stored.
+        self.load_error = Some(fault);
+        // A new `Arc` triggers the repair: brokers rewrite the file when the active users are not the instance that
+        // they stored.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
 
-    /// Stores a change that is within the limits.
+    /// Checks the size limits and writes `users`.
     pub(super) fn save(&mut self, users: &Users) -> Result<(), AclFileError> {
         self.check_size(users)?;
         self.write(users)
     }
 
-    /// As [`Self::save`], but a withdrawal that cannot be stored counts all the same.
-    pub(super) fn save_or_withdraw(&mut self, users: Users) -> Result<(), String> {
+    /// Like [`Self::save`], but a change that only revokes rights takes effect even if it cannot be written.
+    pub(super) fn save_or_revoke_in_memory(&mut self, users: Users) -> Result<(), String> {
         self.check_size(&users).map_err(|error| error.to_string())?;
         let failure = self
-            .fault
+            .load_error
             .clone()
             .or_else(|| Some(self.write(&users).err()?.to_string()));
         let Some(cause) = failure else {
             return Ok(());
         };
-        let differs_from_file = self.unstored.is_some() || users != *self.users;
+        let differs_from_file = self.unsaved.is_some() || users != *self.users;
         if !(differs_from_file && users.grant_no_more_than(&self.users)) {
             return Err(cause);
         }
-        self.keep_unstored(users, cause);
+        self.keep_unsaved(users, cause);
         Ok(())
     }
 
-    fn keep_unstored(&mut self, users: Users, cause: String) {
+    fn keep_unsaved(&mut self, users: Users, cause: String) {
         let before = std::mem::replace(&mut self.users, Arc::new(users));
         let in_file = self
-            .unstored
+            .unsaved
             .take()
             .map_or(before, |earlier| earlier.in_file);
-        self.unstored = Some(Unstored { in_file, cause });
+        self.unsaved = Some(UnsavedRevocations { in_file, cause });
     }
 
-    pub(super) fn why_unstored(&self) -> Option<String> {
-        self.unstored.as_ref().map(|unstored| {
+    pub(super) fn unsaved_warning(&self) -> Option<String> {
+        self.unsaved.as_ref().map(|unsaved| {
             format!(
                 "a withdrawal of rights is in force but not stored, so a restart would undo it. The running broker stores it as soon \
                  as it can: {}",
-                self.fault.as_ref().unwrap_or(&unstored.cause)
+                self.load_error.as_ref().unwrap_or(&unsaved.cause)
             )
         })
     }
@@ -219,16 +231,16 @@ impl UserFile {
 
     fn write(&mut self, users: &Users) -> Result<(), AclFileError> {
         let in_file = self
-            .unstored
+            .unsaved
             .as_ref()
-            .map_or(&self.users, |unstored| &unstored.in_file);
-        let is_in_file = self.fault.is_none() && users.by_name == in_file.by_name;
-        if is_in_file && self.unstored.is_none() && *users == **in_file {
+            .map_or(&self.users, |unsaved| &unsaved.in_file);
+        let is_in_file = self.load_error.is_none() && users.by_name == in_file.by_name;
+        if is_in_file && self.unsaved.is_none() && *users == **in_file {
             return Ok(());
         }
-        let content = json::encode_pretty(&Content(users), Flavour::Fastjson);
+        let content = json::encode_pretty(&UsersJson(users), Flavour::Fastjson);
         match write_private_with_backup(&self.path, &content) {
-            Ok(()) => self.stamp = Stamp::of(&self.path).ok(),
+            Ok(()) => self.stamp = FileStamp::of(&self.path).ok(),
             // A read-only file with the right users is usable.
             Err(error) if is_in_file => {
                 tracing::warn!("cannot note where the users come from: {error}");
@@ -236,41 +248,44 @@ impl UserFile {
             Err(error) => return Err(error.into()),
         }
         self.users = Arc::new(users.clone());
-        self.fault = None;
-        self.unstored = None;
+        self.load_error = None;
+        self.unsaved = None;
         Ok(())
     }
 }
 
-/// Why withdrawals that are in force would not survive a restart. It does not wait for the disk.
-pub fn why_unstored(control: &AccessControl) -> Option<String> {
-    control.unstored.lock().clone()
+/// A warning if active revocations are unsaved and would not survive a restart. Never blocks on disk I/O.
+pub fn unsaved_revocation_warning(control: &AccessControl) -> Option<String> {
+    control.unsaved_warning.lock().clone()
 }
 
-/// No other server writes this one's file of users, so only an operator can have changed it.
+/// Declares that no other server writes this server's users file, so that any outside change is an operator's.
 pub fn declare_only_writer(control: &AccessControl) {
-    if let Some(file) = &mut control.stored.lock().user_file {
+    if let Some(file) = &mut control.sources.lock().user_file {
         file.is_only_writer = true;
     }
 }
 
-/// Reads the file now if it has changed, for a server that shares it with the one that writes it. Otherwise this costs one `stat`.
+/// Reloads the file now if it has changed. Meant for a server that shares the file with the server that writes it.
+/// Costs one `stat` if nothing has changed.
 pub fn reload_changed_users(control: &AccessControl) {
-    let mut stored = control.stored.lock();
+    let mut stored = control.sources.lock();
     if stored.user_file.as_ref().is_some_and(UserFile::has_changed) {
         control.reload(&mut stored);
     }
 }
 
-/// Stores the users of a master or a catalog, and puts them in force, whatever their size, and even if the file is damaged.
+/// Saves and activates the users received from the master or the catalog. Ignores the size limits, and overwrites a
+/// corrupt file.
 ///
 /// # Errors
-/// The file cannot be written. No user is added then, but the others are changed or deleted, since that may withdraw a right.
+/// The file cannot be written. No user is added then, but existing users are still changed or deleted, since that may
+/// revoke a right.
 pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), UserError> {
-    let mut stored = control.stored.lock();
+    let mut stored = control.sources.lock();
     let file = stored.user_file()?;
     let before = file.users.clone();
-    // The keys of this broker may name other users than those of its master.
+    // This broker's configuration may name other initial users than its master's.
     users.migrated.extend(before.migrated.iter().cloned());
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
@@ -279,13 +294,13 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
             users.set_origin(origin.version);
         }
         if users.by_name != before.by_name {
-            file.keep_unstored(users, cause.clone());
+            file.keep_unsaved(users, cause.clone());
         }
     }
     if file.users.by_name != before.by_name || file.users.origin != before.origin {
         let source = file.users.origin.as_ref().map_or("master", |_| "catalog");
-        control.put_in_force(&stored);
-        audit::own_change(&format!("take the users and policies of the {source}"));
+        control.activate_rules(&stored);
+        audit::log_local_change(&format!("take the users and policies of the {source}"));
     }
     control.update_health(&stored);
     Ok(written?)
@@ -294,14 +309,14 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
 impl Users {
     /// The content of the file, without indentation. It has the passwords.
     pub fn to_json(&self) -> Vec<u8> {
-        json::encode(&Content(self), Flavour::Fastjson)
+        json::encode(&UsersJson(self), Flavour::Fastjson)
     }
 
     /// Reads the content of the file.
     pub fn from_json(bytes: &[u8]) -> Result<Self, UserError> {
         let text = user_text::read(bytes).map_err(|error| error.to_string())?;
         let root = json::read_with(&text, FILE_LIMITS).map_err(|error| error.to_string())?;
-        check_members("", &root)?;
+        reject_unknown_members("", &root)?;
         let members = root.members()?;
         let users: Vec<UserInfo> = members.field(&["users"], Vec::new)?;
         let acls: Vec<AclInfo> = members.field(&["acls"], Vec::new)?;
@@ -321,7 +336,7 @@ impl Users {
     }
 
     pub(super) fn set_origin(&mut self, version: Version) {
-        self.origin = Some(Origin {
+        self.origin = Some(CatalogOrigin {
             version,
             digest: Secret(self.digest()),
         });
@@ -329,7 +344,7 @@ impl Users {
 
     /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
     pub fn digest(&self) -> String {
-        // Not the JSON, which allocates for each entry: sends wait while a slave computes this.
+        // Avoid encoding JSON, which allocates for each entry: producers wait while a slave computes this hash.
         let mut content = String::new();
         for (name, user) in &self.by_name {
             let _ = writeln!(
@@ -337,7 +352,7 @@ impl Users {
                 "{name}\n{:?} {} {}",
                 user.password.0, user.is_super, user.is_enabled
             );
-            for (_, policy) in user.policies.both() {
+            for (_, policy) in user.policies.by_precedence() {
                 for entry in policy.entries() {
                     let _ = writeln!(
                         content,
@@ -353,9 +368,9 @@ impl Users {
     }
 }
 
-struct Content<'a>(&'a Users);
+struct UsersJson<'a>(&'a Users);
 
-impl ToJson for Content<'_> {
+impl ToJson for UsersJson<'_> {
     fn write(&self, writer: &mut Writer) {
         let mut object = writer.object();
         object.field("acls", &self.0.acls("", ""));
@@ -366,15 +381,16 @@ impl ToJson for Content<'_> {
     }
 }
 
-impl Origin {
-    /// For a file that has replaced one with this origin, and names none. It counts as edited, and its passwords as old.
+impl CatalogOrigin {
+    /// The origin for a replacement file that names no catalog version. With revision 0, the file is treated as edited
+    /// and its passwords as outdated.
     fn of_unknown_age(mut self) -> Self {
         self.version.revision = 0;
         self
     }
 }
 
-impl ToJson for Origin {
+impl ToJson for CatalogOrigin {
     fn write(&self, writer: &mut Writer) {
         let mut object = writer.object();
         object.field("digest", &self.digest.0);
@@ -384,7 +400,7 @@ impl ToJson for Origin {
     }
 }
 
-impl FromValue for Origin {
+impl FromValue for CatalogOrigin {
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
         let digest = Secret(value.members()?.field(&["digest"], String::new)?);
         Ok(Version::from_value(value)?.map(|version| Self { version, digest }))
@@ -404,8 +420,9 @@ fn read(path: &Path) -> Result<Users, AclFileError> {
     })
 }
 
-/// A misspelt or misplaced `sourceIps` or `userStatus` would let in more than was meant. `parent` is the member that has this value.
-fn check_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
+/// Rejects unknown JSON members, because a misspelt or misplaced `sourceIps` or `userStatus` would allow more than
+/// intended. `parent` is the name of the member that holds `value`.
+fn reject_unknown_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
     let known: &[&str] = match parent {
         "" => &["users", "acls", "migrated", "catalog"],
         "catalog" => &["id", "revision", "digest"],
@@ -418,7 +435,7 @@ fn check_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
     match value {
         Value::Array(items) => items
             .iter()
-            .try_for_each(|item| check_members(parent, item)),
+            .try_for_each(|item| reject_unknown_members(parent, item)),
         Value::Object(members) => members.iter().try_for_each(|(name, value)| {
             let name = name.as_text().unwrap_or_default();
             if !known.contains(&name) {
@@ -426,7 +443,7 @@ fn check_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
                     "`{name:.64}` is no member at its place: expected one of {known:?}"
                 ));
             }
-            check_members(name, value)
+            reject_unknown_members(name, value)
         }),
         _ => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! The users of ACL 2.0 with their policies, and what requests 3001 to 3010 do to them.
+//! The in-memory table of ACL 2.0 users and their policies, with the operations behind the admin requests that manage
+//! them (codes 3001 to 3010). A Super user is an administrator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,20 +8,21 @@ use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::map::Version;
 
-use super::entry::{Decision, Entry, Pattern, name_of, one_of};
+use super::entry::{Decision, Entry, ResourcePattern, keyword_of, parse_keyword};
 use super::file::Secret;
 use super::policy::{POLICY_TYPES, Policies, PolicyType};
 
-/// What a broker puts before a [`UserError`], so that tools tell it from other refusals with the same code.
+/// The prefix of a [`UserError`] in a broker's answer, by which tools distinguish it from other refusals with the same
+/// code.
 pub const USER_REMARK: &str = "ACL 2.0: ";
 
-const MOST_USERS: usize = 10_000;
-/// Of one user. A check goes through them one by one.
-const MOST_PREFIXES: usize = 1_000;
-/// Of a name and of a password, in bytes.
-const LONGEST: usize = 255;
-const IS_SUPER: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
-const IS_ENABLED: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
+const MAX_USERS: usize = 10_000;
+/// The limit on one user's entries that end in `*`. A check scans them linearly.
+const MAX_PREFIX_ENTRIES: usize = 1_000;
+/// The maximum length of a name or password, in bytes.
+const MAX_CREDENTIAL_LEN: usize = 255;
+const USER_TYPES: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
+const USER_STATUSES: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
 const ONLY_SUPER: &str = "only a Super user may create, change or delete a Super user";
 
 /// Why a request about users is refused.
@@ -70,21 +72,22 @@ pub(super) struct User {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users {
     pub(super) by_name: BTreeMap<String, User>,
-    /// The users that a start has provided, from keys or from `plain_acl.yml`. If such a user is deleted, the next start does not bring it back.
+    /// The names of users that were created at startup, from the configuration or from `plain_acl.yml`. If such a user
+    /// is deleted, the next startup does not recreate it.
     pub(super) migrated: BTreeSet<String>,
-    pub(super) origin: Option<Origin>,
+    pub(super) origin: Option<CatalogOrigin>,
 }
 
-/// The state of a cluster's catalog from which users were taken.
+/// The state of the catalog (the cluster-wide metadata) from which the users were read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Origin {
+pub(super) struct CatalogOrigin {
     pub(super) version: Version,
-    /// [`Users::digest`] at that time. It tells an edit of the file from a change that the file has missed.
+    /// [`Users::digest`] at that time. Distinguishes a hand-edited users file from one that is merely out of date.
     pub(super) digest: Secret,
 }
 
 impl Users {
-    /// Code 3001.
+    /// Creates a user (request 3001).
     pub fn create(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
         let name = checked_name(&info.username)?;
         let new = User {
@@ -93,7 +96,7 @@ impl Users {
             is_enabled: true,
             policies: Arc::default(),
         };
-        let user = new.changed(info, by_super)?;
+        let user = new.with_changes(info, by_super)?;
         if self.by_name.contains_key(name) {
             return Err(format!(
                 "the user {name} exists already: change it with `mqadmin user alter`"
@@ -103,23 +106,21 @@ impl Users {
         if user.password.0.is_empty() {
             return Err(format!("the new user {name} needs a password. To copy users, use copyUser of mini-MQ's mqadmin").into());
         }
-        if self.by_name.len() >= MOST_USERS {
-            return Err(
-                format!("a broker has at most {MOST_USERS} users: delete one first").into(),
-            );
+        if self.by_name.len() >= MAX_USERS {
+            return Err(format!("a broker has at most {MAX_USERS} users: delete one first").into());
         }
         self.by_name.insert(name.to_owned(), user);
         Ok(())
     }
 
-    /// Code 3002.
+    /// Updates a user's password, type or status (request 3002).
     pub fn update(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
         let user = self.user_mut(checked_name(&info.username)?)?;
-        *user = user.changed(info, by_super)?;
+        *user = user.with_changes(info, by_super)?;
         Ok(())
     }
 
-    /// Code 3003. An unknown user is no error.
+    /// Deletes a user (request 3003). An unknown user is not an error.
     pub fn delete(&mut self, name: &str, by_super: bool) -> Result<(), UserError> {
         if name.trim().is_empty() {
             return Err("the username is blank".to_owned().into());
@@ -131,13 +132,13 @@ impl Users {
         Ok(())
     }
 
-    /// Code 3004: a user without its password.
+    /// Returns a user without its password (request 3004).
     pub fn get(&self, name: &str) -> Result<Option<UserInfo>, UserError> {
         let user = self.by_name.get(checked_name(name)?);
         Ok(user.map(|user| user.info(name, false)))
     }
 
-    /// Code 3005: the users whose names contain `filter`.
+    /// Lists the users whose names contain `filter` (request 3005).
     pub fn list(&self, filter: &str, with_passwords: bool) -> Vec<UserInfo> {
         let users = self
             .by_name
@@ -148,9 +149,9 @@ impl Users {
             .collect()
     }
 
-    /// Codes 3006 and 3007.
+    /// Adds policy entries to a user, replacing those for the same resources (requests 3006 and 3007).
     pub fn merge_acl(&mut self, acl: &AclInfo) -> Result<(), UserError> {
-        let user = self.user_mut(user_of(&acl.subject)?)?;
+        let user = self.user_mut(parse_subject(&acl.subject)?)?;
         let mut custom = Vec::new();
         let mut defaults = Vec::new();
         for policy in &acl.policies {
@@ -176,10 +177,10 @@ impl Users {
             .entries()
             .filter(|entry| entry.pattern.is_prefix)
             .count()
-            > MOST_PREFIXES
+            > MAX_PREFIX_ENTRIES
         {
             return Err(format!(
-                "a user has at most {MOST_PREFIXES} entries that end in *: use shorter prefixes"
+                "a user has at most {MAX_PREFIX_ENTRIES} entries that end in *: use shorter prefixes"
             )
             .into());
         }
@@ -187,42 +188,45 @@ impl Users {
         Ok(())
     }
 
-    /// Code 3008: removes the entry for a resource, or all entries.
+    /// Removes a user's entry for `resource`, or all entries if no resource is given (request 3008).
     pub fn delete_acl(
         &mut self,
         subject: &str,
         policy: Option<&str>,
         resource: Option<&str>,
     ) -> Result<(), UserError> {
-        let user = self.user_mut(user_of(subject)?)?;
+        let user = self.user_mut(parse_subject(subject)?)?;
         let policy = policy_type(policy)?;
         if user.policies.entries().next().is_none() {
             return Err(format!("{subject} has no ACL").into());
         }
-        let Some(resource) = given(resource) else {
+        let Some(resource) = non_blank(resource) else {
             user.policies = Arc::default();
             return Ok(());
         };
-        let pattern = Pattern::parse(resource)?;
+        let pattern = ResourcePattern::parse(resource)?;
         let mut policies = Policies::clone(&user.policies);
         policies.get_mut(policy).remove(|other| *other == pattern);
-        // The stock tool cannot name a policy, and would report success while the entry stays in force.
+        // RocketMQ's `mqadmin` cannot name a policy, and would report success while the entry stays active.
         if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
-            let policy = name_of(&policy, &POLICY_TYPES);
+            let policy = keyword_of(&policy, &POLICY_TYPES);
             return Err(format!("the entry for {pattern} is not in the {policy} policy: name the other one with --policyType of mini-MQ's mqadmin").into());
         }
         user.policies = Arc::new(policies);
         Ok(())
     }
 
-    /// Code 3009.
+    /// Returns a user's policies (request 3009).
     pub fn acl(&self, subject: &str) -> Result<Option<AclInfo>, UserError> {
-        let name = user_of(subject)?;
-        let user = self.by_name.get(name).ok_or_else(|| unknown(name))?;
+        let name = parse_subject(subject)?;
+        let user = self
+            .by_name
+            .get(name)
+            .ok_or_else(|| unknown_user_error(name))?;
         Ok(user.acl(name, ""))
     }
 
-    /// Code 3010: the entries whose subject and resource contain these texts.
+    /// Lists the entries whose subject and resource contain the given filters (request 3010).
     pub fn acls(&self, subject_filter: &str, resource_filter: &str) -> Vec<AclInfo> {
         self.by_name
             .iter()
@@ -256,8 +260,8 @@ impl Users {
         login(self) == login(other)
     }
 
-    /// Whether every user was provided by a start.
-    pub fn are_all_provided(&self) -> bool {
+    /// Whether every user was created at startup, and none by an operator.
+    pub fn are_all_initial(&self) -> bool {
         self.by_name.keys().all(|name| self.migrated.contains(name))
     }
 
@@ -281,15 +285,17 @@ impl Users {
     }
 
     pub(super) fn user_mut(&mut self, name: &str) -> Result<&mut User, UserError> {
-        self.by_name.get_mut(name).ok_or_else(|| unknown(name))
+        self.by_name
+            .get_mut(name)
+            .ok_or_else(|| unknown_user_error(name))
     }
 }
 
 impl User {
-    fn changed(&self, info: &UserInfo, by_super: bool) -> Result<Self, UserError> {
+    fn with_changes(&self, info: &UserInfo, by_super: bool) -> Result<Self, UserError> {
         let mut user = self.clone();
-        if let Some(text) = given(info.user_type.as_deref()) {
-            user.is_super = one_of("userType", text, &IS_SUPER)?;
+        if let Some(text) = non_blank(info.user_type.as_deref()) {
+            user.is_super = parse_keyword("userType", text, &USER_TYPES)?;
             if user.is_super && !by_super {
                 return Err(UserError::new(response::SYSTEM_ERROR, ONLY_SUPER));
             }
@@ -297,14 +303,15 @@ impl User {
         if self.is_super && !by_super {
             return Err(ONLY_SUPER.to_owned().into());
         }
-        if let Some(text) = given(info.user_status.as_deref()) {
-            user.is_enabled = one_of("userStatus", text, &IS_ENABLED)?;
+        if let Some(text) = non_blank(info.user_status.as_deref()) {
+            user.is_enabled = parse_keyword("userStatus", text, &USER_STATUSES)?;
         }
         if let Some(password) = &info.password {
-            if password.trim().is_empty() || password.len() > LONGEST {
-                return Err(
-                    format!("a password is not blank, and has at most {LONGEST} bytes").into(),
-                );
+            if password.trim().is_empty() || password.len() > MAX_CREDENTIAL_LEN {
+                return Err(format!(
+                    "a password is not blank, and has at most {MAX_CREDENTIAL_LEN} bytes"
+                )
+                .into());
             }
             user.password = Secret(password.clone());
         }
@@ -315,18 +322,18 @@ impl User {
         let mut info = UserInfo::default();
         info.username = name.to_owned();
         info.password = with_password.then(|| self.password.0.clone());
-        info.user_type = Some(name_of(&self.is_super, &IS_SUPER).to_owned());
-        info.user_status = Some(name_of(&self.is_enabled, &IS_ENABLED).to_owned());
+        info.user_type = Some(keyword_of(&self.is_super, &USER_TYPES).to_owned());
+        info.user_status = Some(keyword_of(&self.is_enabled, &USER_STATUSES).to_owned());
         info
     }
 
     pub(super) fn acl(&self, name: &str, resource_filter: &str) -> Option<AclInfo> {
         let mut acl = AclInfo::default();
         acl.subject = format!("User:{name}");
-        for (kind, policy) in self.policies.both() {
+        for (kind, policy) in self.policies.by_precedence() {
             let mut info = PolicyInfo::default();
-            info.policy_type = Some(name_of(&kind, &POLICY_TYPES).to_owned());
-            info.entries = policy.entries().map(Entry::info).collect();
+            info.policy_type = Some(keyword_of(&kind, &POLICY_TYPES).to_owned());
+            info.entries = policy.entries().map(Entry::to_info).collect();
             info.entries
                 .retain(|entry| entry.resource.contains(resource_filter));
             if !info.entries.is_empty() {
@@ -338,38 +345,39 @@ impl User {
 }
 
 /// A blank text counts as a missing one.
-fn given(text: Option<&str>) -> Option<&str> {
+fn non_blank(text: Option<&str>) -> Option<&str> {
     text.filter(|text| !text.trim().is_empty())
 }
 
 fn checked_name(name: &str) -> Result<&str, UserError> {
-    if (1..=LONGEST).contains(&name.len())
+    if (1..=MAX_CREDENTIAL_LEN).contains(&name.len())
         && name == name.trim()
         && !name.contains(char::is_control)
     {
         return Ok(name);
     }
-    let remark =
-        format!("a username has 1 to {LONGEST} printable bytes, and no blank at either end");
+    let remark = format!(
+        "a username has 1 to {MAX_CREDENTIAL_LEN} printable bytes, and no blank at either end"
+    );
     Err(UserError::new(response::INVALID_PARAMETER, remark))
 }
 
-fn user_of(subject: &str) -> Result<&str, String> {
+fn parse_subject(subject: &str) -> Result<&str, String> {
     match subject.split_once(':') {
         Some((kind, name)) if kind.eq_ignore_ascii_case("User") => Ok(name),
         _ => Err(format!(
-            "`{subject:.LONGEST$}` is no subject: write it as User:NAME"
+            "`{subject:.MAX_CREDENTIAL_LEN$}` is no subject: write it as User:NAME"
         )),
     }
 }
 
 fn policy_type(text: Option<&str>) -> Result<PolicyType, String> {
-    given(text).map_or(Ok(PolicyType::Custom), |text| {
-        one_of("policyType", text, &POLICY_TYPES)
+    non_blank(text).map_or(Ok(PolicyType::Custom), |text| {
+        parse_keyword("policyType", text, &POLICY_TYPES)
     })
 }
 
-fn unknown(name: &str) -> UserError {
-    format!("there is no user {name:.LONGEST$}: `mqadmin user list` shows the users, and `user create` adds one")
+fn unknown_user_error(name: &str) -> UserError {
+    format!("there is no user {name:.MAX_CREDENTIAL_LEN$}: `mqadmin user list` shows the users, and `user create` adds one")
         .into()
 }

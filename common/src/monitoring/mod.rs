@@ -81,7 +81,7 @@ impl Trouble {
 #[must_use]
 pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec<Problem> {
     let mut list = ProblemList::default();
-    let secrets = access.and_then(AccessControl::published_secrets);
+    let secrets = access.and_then(AccessControl::example_secrets_warning);
     list.add(Impact::Warning, ProblemKind::Access, secrets);
     list.add(Impact::Warning, ProblemKind::Tls, tls.unchecked_authority());
     list.problems

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{FullTopic, TopicConfig, TopicFilterType};
 use minimq_protocol::name;
 
@@ -16,7 +16,7 @@ pub(crate) type TopicBySet = BTreeMap<String, FullTopic>;
 
 /// Each set keeps the queues of the other topics for itself.
 pub(crate) fn has_placements(topic: &str) -> bool {
-    !name::is_system_topic(topic) && !is_topic_of_group(topic)
+    !name::is_system_topic(topic) && !is_retry_or_dlq_topic(topic)
 }
 
 /// `None` if the topic has no entry.

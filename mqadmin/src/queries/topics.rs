@@ -1,6 +1,6 @@
 //! Tells the topics of brokers from those of users.
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
@@ -21,7 +21,7 @@ pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
 
 /// Whether users have created this topic, and not the brokers.
 pub(crate) fn is_of_users(topic: &str, places: &[Place]) -> bool {
-    !is_of_brokers(topic, places) && !is_topic_of_group(topic)
+    !is_of_brokers(topic, places) && !is_retry_or_dlq_topic(topic)
 }
 
 /// The attribute `reserve.time`, if it is set. Zero and -1 stand for the broker's own time.

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::name;
 
 use crate::state::{Change, DroppedTopic, Queues};
@@ -35,7 +35,7 @@ impl Positions {
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
         // Members that pull by themselves may name no topic, and one that reads dead letters is not the service.
-        let can_drop = !subscribed.iter().all(|topic| is_topic_of_group(topic));
+        let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let change = |topic: String| {
             // Members that receive get their retries without subscribing them.
             let offset_sum =

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Right, Rights};
+use minimq_common::acl::internal::{AccessLevel, Right, Rights};
 use minimq_protocol::RequestId;
 use minimq_protocol::code::response;
 use minimq_store::GetStatus;
@@ -43,7 +43,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// What the consumer needs for as long as the pull lasts.
     pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
-        Level::Consume.on_both(&self.group, &self.topic)
+        AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
     /// The response code for what a read brought.

@@ -294,7 +294,7 @@ impl Plan {
             .collect();
         let messages =
             messages.map_err(|error| Refusal::error(format!("a message is damaged: {error}")))?;
-        let count = self.rights.consumable(&messages)?;
+        let count = self.rights.consumable_prefix_len(&messages)?;
         if let Some(next) = messages.get(count) {
             got.result.next_begin_offset = QueueOffset(next.queue_offset());
             got.records = messages

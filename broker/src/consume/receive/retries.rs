@@ -4,7 +4,7 @@
 //! All workers of a group share one lane for the retry topic. So the group has an ordinary offset there, from which it can pull again.
 //! A worker that meets a message of another topic *parks* it: the message is pending, and its due time stands for its topic.
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::{name, perm};
@@ -49,7 +49,7 @@ impl Receives {
         may_block(|| {
             for offset in offsets {
                 if let Some(message) = message_in_queue(&self.store, &topic, queue_id, offset)? {
-                    rights.require(rights.on_message(Level::Consume, &message))?;
+                    rights.require(rights.on_message(AccessLevel::Consume, &message))?;
                 }
             }
             Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Caller, Level, Right};
+use minimq_common::acl::internal::{AccessLevel, Caller, Right};
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
@@ -428,7 +428,7 @@ impl GroupWorker {
 
     /// What a consumer needs for as long as it waits or holds messages.
     pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
-        Level::Consume.on_both(&self.group, &self.topic)
+        AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
     fn check_rights(&mut self) {

@@ -1,6 +1,6 @@
 //! A consumer sends a message back to get it again later (`SendMessageProcessor` of RocketMQ 4.9.8).
 
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::code::response;
 use minimq_protocol::header::with_error;
 use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
@@ -304,7 +304,7 @@ impl Redelivery<'_> {
             {
                 topic
             }
-            _ if is_topic_of_group(topic) => first_topic(self.message.properties(), topic),
+            _ if is_retry_or_dlq_topic(topic) => first_topic(self.message.properties(), topic),
             // The rights on the copy follow this name, so the producer must not choose it.
             _ => topic,
         }

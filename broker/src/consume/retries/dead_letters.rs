@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::{ConsumeType, MessageModel};
 use minimq_protocol::header::{HandleDeadLettersRequest, MOST_REPLAYED, ranges_of};
 use minimq_protocol::name;
@@ -275,7 +275,7 @@ impl Retries {
         if !rights.is_admin() {
             for offset in open.iter().cloned().flatten() {
                 if let Some(letter) = message_in_queue(&self.store, &letters.topic, 0, offset)? {
-                    rights.require(rights.on_message(Level::Consume, &letter))?;
+                    rights.require(rights.on_message(AccessLevel::Consume, &letter))?;
                 }
             }
         }

@@ -30,7 +30,10 @@ impl SetUsers {
         if !has_news && state.taken.ptr_eq(&Arc::downgrade(&own)) {
             return Ok(());
         }
-        let CatalogUsers { mut users, trouble } = CatalogUsers::of(catalog);
+        let CatalogUsers {
+            mut users,
+            decode_error,
+        } = CatalogUsers::of(catalog);
         users.take_edited_passwords(&own, catalog);
         let has_edits = users.are_edited();
         let is_file_refused = self.control.trouble().is_some();
@@ -53,13 +56,13 @@ impl SetUsers {
             self.was_lost.store(false, Ordering::Relaxed);
         }
         let in_force = self.in_force();
-        if trouble.is_none() && !has_edits && in_force.has_same_users(&users) {
+        if decode_error.is_none() && !has_edits && in_force.has_same_users(&users) {
             state.taken = Arc::downgrade(&in_force);
         }
         drop(state);
         // From now on, a start without the file does not create the configured users again.
         self.snapshot();
-        trouble.map_or(Ok(()), Err)
+        decode_error.map_or(Ok(()), Err)
     }
 
     /// Whether the file, whose users are `own`, may have something that the catalog never had.

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::{Users, declare_only_writer, why_unstored};
+use minimq_common::acl::internal::{Users, declare_only_writer, unsaved_revocation_warning};
 use tokio::sync::watch;
 
 use crate::base::{Mutex, rank};
@@ -156,7 +156,7 @@ impl Replication {
 
     /// Why withdrawals that are in force would not survive a restart.
     pub(crate) fn why_users_unstored(&self) -> Option<String> {
-        why_unstored(self.access.as_ref()?)
+        unsaved_revocation_warning(self.access.as_ref()?)
     }
 
     /// Whether this is a slave that has got nothing from a master yet. The log of a new set is empty on all members.

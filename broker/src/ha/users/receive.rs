@@ -214,7 +214,7 @@ impl SetUsers {
         let is_only_behind = match &state.revision {
             _ if is_of_same_catalog => true,
             Some(last) => last.digest == own_digest && last.number < number,
-            None => is_new_member && own.are_all_provided(),
+            None => is_new_member && own.are_all_initial(),
         };
         let is_damaged = self.control.trouble().is_some();
         if is_damaged || own_digest != digest && !is_only_behind {

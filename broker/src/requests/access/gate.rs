@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{Ask, Rights, ViaGateway, asks_of, rights_in_fields};
+use minimq_common::acl::internal::{
+    Requirement, Rights, ViaGateway, requirements_of, rights_in_fields,
+};
 use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -100,7 +102,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         return Ok(Rights::UNLIMITED);
     }
     let rights = Rights::of(control, caller);
-    let asks = match asks_of(code) {
+    let asks = match requirements_of(code) {
         Some(asks) => asks,
         None if rights.is_admin() => &[],
         // Clients probe for codes, and expect this answer.
@@ -108,7 +110,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     };
     rights.require_named(command)?;
     for ask in asks {
-        if let Ask::Message(level) = *ask {
+        if let Requirement::Message(level) = *ask {
             messages::require(broker, &rights, level, command)?;
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -27,7 +27,7 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(1);
 pub(super) fn require(
     broker: &Broker,
     rights: &Rights,
-    level: Level,
+    level: AccessLevel,
     command: &Command,
 ) -> Result<(), Refusal> {
     let message = match command.code {

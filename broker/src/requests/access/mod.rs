@@ -8,7 +8,7 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::provide_users;
+use minimq_common::acl::internal::create_initial_users;
 use minimq_common::acl::{AccessControl, AclFileError, AclSettings, BROKER_ADMIN_CODES};
 use minimq_common::clock::Clock;
 use minimq_protocol::code::request;
@@ -96,7 +96,7 @@ fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
     }
     if adds && !config.has_lost_users() {
         let accounts = keys.migrates.then(|| settings(config));
-        provide_users(&file, &configured, accounts.as_ref(), writes)?;
+        create_initial_users(&file, &configured, accounts.as_ref(), writes)?;
     }
     Ok(())
 }

@@ -89,7 +89,10 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         };
         let is_left_out =
             request.ext.contains(WITHOUT_DROPPED_FIELD) && was_dropped(broker, group, &topic);
-        if is_left_out || has_left(broker, group, &topic) || !rights.sees(group, &topic) {
+        if is_left_out
+            || has_left(broker, group, &topic)
+            || !rights.sees_group_in_topic(group, &topic)
+        {
             continue;
         }
         let queues = queues_in_use(&settings);
@@ -113,7 +116,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     body.offset_table = progress.collect();
     let mut answer = success(request).with_body(body.to_wire());
     for loss in broker.positions.losses.list() {
-        if loss.group == group && rights.sees(group, &loss.topic) {
+        if loss.group == group && rights.sees_group_in_topic(group, &loss.topic) {
             answer.ext.push(&loss.key(), &loss.messages.to_string());
         }
     }

@@ -26,7 +26,8 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
         let name = settings.group_name.as_str();
         let mut topics = topics_of(broker, name);
         topics.retain(|topic| {
-            query.topic.as_ref().is_none_or(|only| only == topic) && rights.sees(name, topic)
+            query.topic.as_ref().is_none_or(|only| only == topic)
+                && rights.sees_group_in_topic(name, topic)
         });
         measurements.extend(
             topics

@@ -81,7 +81,7 @@ pub(crate) fn queue_locks(broker: &Arc<Broker>, request: &Command, rights: &Righ
         .locks
         .snapshot()
         .into_iter()
-        .filter(|(group, queue, _)| rights.sees(group, &queue.topic))
+        .filter(|(group, queue, _)| rights.sees_group_in_topic(group, &queue.topic))
         .map(|(group, queue, lock)| QueueLockBody {
             client_id: lock.client_id,
             group,

@@ -2,7 +2,7 @@
 //! is returned unchanged.
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Level;
+use minimq_common::acl::internal::AccessLevel;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{ConsumeMessageDirectlyResultRequest, GetConsumerRunningInfoRequest};
@@ -26,7 +26,7 @@ pub(crate) fn running_info(
     // The consumer's answer has the filters and figures of all its topics.
     let topics = member.topics.iter();
     cx.rights
-        .require(topics.map(|topic| Level::See.on_topic(&topic.name)))?;
+        .require(topics.map(|topic| AccessLevel::Describe.on_topic(&topic.name)))?;
     relay(cx, command, member, None);
     Ok(())
 }

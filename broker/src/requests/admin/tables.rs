@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::TopicList;
 use minimq_protocol::{Command, name};
 
@@ -15,7 +15,7 @@ use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
     body.topic_config_table.retain(|name, topic| {
-        rights.shows([Level::List.on_topic(name)]) && !broker.log.catch_up.has_left(topic)
+        rights.may_list([AccessLevel::List.on_topic(name)]) && !broker.log.catch_up.has_left(topic)
     });
     Ok(success(request).with_body(body.to_wire()))
 }
@@ -36,7 +36,7 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
     let total = body.offset_table.len();
     body.offset_table.retain(|key, _| {
         key.split_once('@')
-            .is_some_and(|(topic, group)| rights.sees(group, topic))
+            .is_some_and(|(topic, group)| rights.sees_group_in_topic(group, topic))
     });
     if body.offset_table.len() < total && request.ext.contains(TOPIC_LIST) {
         answer.ext.push(HIDDEN_OFFSETS, "true");

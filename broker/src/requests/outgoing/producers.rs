@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Level;
+use minimq_common::acl::internal::AccessLevel;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::CheckTransactionStateRequest;
@@ -33,7 +33,7 @@ impl ConnectedProducers {
         members.retain(|member| {
             member.takes_questions
                 && !member.connection.is_closed()
-                && member.rights.allows([Level::Send.on_topic(topic)])
+                && member.rights.allows([AccessLevel::Send.on_topic(topic)])
         });
         members
     }

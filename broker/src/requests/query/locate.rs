@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_archive::KeyQuery;
-use minimq_common::acl::internal::{Level, Rights, is_topic_of_group};
+use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
 use minimq_protocol::internal::locate::{
     FailedDelivery, LocateQuery, Location, Locations, Stage, original_of,
 };
@@ -65,14 +65,14 @@ struct Search<'s> {
 
 impl Search<'_> {
     fn may_read(&self, topic: &str) -> bool {
-        self.rights.allows([Level::Read.on_topic(topic)])
+        self.rights.allows([AccessLevel::Read.on_topic(topic)])
     }
 
     /// The topics to look into. Those of groups and of waiting messages mix topics, so [`Self::add`] checks each record.
     fn topics(&self) -> Vec<String> {
         let mut others = self.broker.topics.names_where(|_| true);
         others.retain(|topic| {
-            is_topic_of_group(topic)
+            is_retry_or_dlq_topic(topic)
                 || self.topic.is_none() && !name::is_system_topic(topic) && self.may_read(topic)
         });
         others.retain(|topic| Some(topic.as_str()) != self.topic);
@@ -82,7 +82,7 @@ impl Search<'_> {
 
     /// Copies that were stored after the period still tell what became of the messages in it.
     fn end_ms(&self, topic: &str) -> i64 {
-        if is_topic_of_group(topic) || topic == name::SCHEDULE_TOPIC {
+        if is_retry_or_dlq_topic(topic) || topic == name::SCHEDULE_TOPIC {
             i64::MAX
         } else {
             self.query.end_ms
@@ -212,7 +212,7 @@ impl Search<'_> {
             && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
             && self
                 .rights
-                .allows(self.rights.on_message(Level::Read, &record))
+                .allows(self.rights.on_message(AccessLevel::Read, &record))
         {
             self.list(&record, &state, stage);
         }

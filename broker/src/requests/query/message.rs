@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use minimq_archive::KeyQuery;
-use minimq_common::acl::internal::{Level, Rights};
+use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use minimq_protocol::{Command, MessageView};
@@ -40,7 +40,8 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     // A record of any other topic may have the same hash.
     found.records.retain(|record| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
-            !broker.log.is_gone(&message) && rights.allows(rights.on_message(Level::Read, &message))
+            !broker.log.is_gone(&message)
+                && rights.allows(rights.on_message(AccessLevel::Read, &message))
         })
     });
     let answer_header = QueryMessageResponse {

@@ -57,8 +57,11 @@ fn a_change_keeps_the_fields_of_a_later_release() {
 #[test]
 fn an_unreadable_user_is_refused_and_can_only_be_deleted() {
     let catalog = catalog_with(r#"{"password":"p","policies":[{"policyType":"Later"}]}"#);
-    let CatalogUsers { users, trouble } = CatalogUsers::of(&catalog);
-    assert!(!users.by_name["app"].is_enabled && trouble.is_some());
+    let CatalogUsers {
+        users,
+        decode_error,
+    } = CatalogUsers::of(&catalog);
+    assert!(!users.by_name["app"].is_enabled && decode_error.is_some());
     assert_eq!(Users::from_json(&users.to_json()).unwrap(), users);
     assert!(edits_for(&catalog, |users| users.update(&status("enable"), true)).is_err());
     let edits = edits_for(&catalog, |users| users.delete("app", true)).unwrap();

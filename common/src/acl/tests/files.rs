@@ -566,7 +566,7 @@ proptest! {
 
     #[test]
     fn any_file_is_read_or_refused(text in "((accounts|accessKey|secretKey|topicPerms|globalWhiteRemoteAddresses|- |  |: |a=PUB|longEnough|\\[|\\]|\\{|&a|\\*a|\n)){0,20}") {
-        let _ = file::FileText::parse(text.as_bytes());
-        let _ = file::Document::parse(text.as_bytes());
+        let _ = file::RawAclFile::parse(text.as_bytes());
+        let _ = file::EditableAclFile::parse(text.as_bytes());
     }
 }

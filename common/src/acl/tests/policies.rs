@@ -58,7 +58,7 @@ fn publish(topic: &str) -> Right<'_> {
     Right {
         target: Target::Topic(topic),
         actions: Actions::PUB,
-        plain: Plain::Permission(Permission::PUB),
+        plain: PlainRequirement::Permission(Permission::PUB),
     }
 }
 
@@ -128,7 +128,7 @@ fn every_account_means_the_same_before_and_after_its_migration() {
     }
     let acl = acl(&file);
     let folder = acl.folder.path();
-    provide_users(
+    create_initial_users(
         &folder.join(USERS_FILE),
         &Default::default(),
         Some(&settings(folder)),
@@ -253,7 +253,7 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
         );
         assert!(may(&acl.control, "u Pub Topic:T"));
         assert!(
-            provide_users(&file, &Default::default(), None, false).is_err(),
+            create_initial_users(&file, &Default::default(), None, false).is_err(),
             "a start is refused"
         );
     }
@@ -302,7 +302,7 @@ fn without_a_usable_file_only_withdrawals_count() {
     }
     fs::remove_dir(obstacle).unwrap();
     acl.control.poll();
-    assert_eq!(why_unstored(&acl.control), None);
+    assert_eq!(unsaved_revocation_warning(&acl.control), None);
     assert_eq!(
         open_users(acl.folder.path(), |_| {}).users(),
         acl.control.users()
@@ -368,15 +368,15 @@ fn a_deny_of_other_actions_leaves_a_consumer_its_routes_and_commits() {
     );
     let rules = acl.control.rules.load();
     let user = rules.accounts.get("u").unwrap();
-    let allows = |level: Level, topic| {
+    let allows = |level: AccessLevel, topic| {
         acl.control
-            .ruling(user, level.on_topic(topic), &[])
+            .deciding_rule(user, level.on_topic(topic), &[])
             .allows()
     };
-    for level in [Level::Use, Level::Commit] {
+    for level in [AccessLevel::Use, AccessLevel::Commit] {
         assert!(allows(level, "T") && !allows(level, "Closed"), "{level:?}");
     }
-    assert!(!allows(Level::Send, "T"));
+    assert!(!allows(AccessLevel::Send, "T"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{FullGroup, FullTopic};
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
@@ -128,7 +128,7 @@ fn write_export(
 fn is_exported(topic: &str, system: &BTreeSet<String>, with_retry_and_dlq: bool) -> bool {
     !system.contains(topic)
         && !name::is_system_topic(topic)
-        && (with_retry_and_dlq || !is_topic_of_group(topic))
+        && (with_retry_and_dlq || !is_retry_or_dlq_topic(topic))
 }
 
 async fn topics_at(

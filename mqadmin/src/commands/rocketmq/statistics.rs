@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::Error;
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;
@@ -143,7 +143,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
         }
         None => {
             let mut topics = cx.admin.topics().await?;
-            topics.retain(|topic| !is_topic_of_group(topic));
+            topics.retain(|topic| !is_retry_or_dlq_topic(topic));
             topics.sort();
             topics
         }

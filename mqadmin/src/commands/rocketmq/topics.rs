@@ -3,7 +3,7 @@
 
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::perm;
 use serde_json::json;
@@ -449,7 +449,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         });
         return Ok(list_topics(cx, &topics, Order::Name).await?.lines(hint));
     }
-    topics.retain(|topic| !is_topic_of_group(topic));
+    topics.retain(|topic| !is_retry_or_dlq_topic(topic));
     let answers = cx
         .all(&topics, |topic| async move {
             let clusters = cx.admin.clusters_of_topic(topic).await?;

@@ -187,7 +187,7 @@ impl<'w> Search<'w> {
     ) -> Result<(), Refusal> {
         let rights = &self.request.rights;
         if !id.is_retry() && rights.checks_each_message_of(&self.worker.topic) {
-            messages.truncate(rights.consumable(messages)?);
+            messages.truncate(rights.consumable_prefix_len(messages)?);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use minimq_common::acl::internal::is_topic_of_group;
+use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{AclInfo, FilterAttachment, SubscriptionGroupConfig};
 use minimq_protocol::name;
 use serde_json::{Value, json};
@@ -96,7 +96,8 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
             .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
     });
     names.retain(|&name| {
-        !is_topic_of_group(name) || copies(name).any(|(_, topic)| reserve_hours(topic).is_some())
+        !is_retry_or_dlq_topic(name)
+            || copies(name).any(|(_, topic)| reserve_hours(topic).is_some())
     });
     let orders = cx.all(&names, |name| cx.admin.order_config(name)).await;
     let mut section = Section::new();

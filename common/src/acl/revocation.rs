@@ -1,14 +1,15 @@
-//! Changes that take rights away. They come into force even if the file of users cannot take them.
+//! Recognizes and replays changes of ACL users that only revoke rights. Such a change takes effect even if `users.json`
+//! cannot be written, and is replayed if the file is reloaded in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::entry::{Decision, Entry, Pattern};
+use super::entry::{Decision, Entry, ResourcePattern};
 use super::policy::Policy;
 use super::users::{User, Users};
 
 impl Users {
-    /// Whether nobody may do more than `before`. A new password counts as the withdrawal of the old one.
+    /// Whether no user may do more than in `before`. A new password counts as a revocation of the old password.
     pub(super) fn grant_no_more_than(&self, before: &Self) -> bool {
         self.by_name.iter().all(|(name, user)| {
             let old = before.by_name.get(name);
@@ -24,7 +25,7 @@ impl Users {
         })
     }
 
-    /// Repeats what has happened to the users of `before`, and keeps all other differences.
+    /// Replays the deletions and changes between `before` and `after` onto `self`, and keeps everything else in `self`.
     pub(super) fn reapply(&mut self, before: &Self, after: &Self) {
         for (name, old) in &before.by_name {
             match (after.by_name.get(name), self.by_name.get_mut(name)) {
@@ -38,7 +39,11 @@ impl Users {
 
 impl User {
     fn grants_no_more_than(&self, old: &Self) -> bool {
-        let mut policies = self.policies.both().into_iter().zip(old.policies.both());
+        let mut policies = self
+            .policies
+            .by_precedence()
+            .into_iter()
+            .zip(old.policies.by_precedence());
         (old.is_super || !self.is_super)
             && (old.is_enabled || !self.is_enabled)
             && policies.all(|((_, new), (_, old))| {
@@ -58,14 +63,19 @@ impl User {
             self.is_enabled = new.is_enabled;
         }
         let policies = Arc::make_mut(&mut self.policies);
-        for ((kind, old), (_, new)) in old.policies.both().into_iter().zip(new.policies.both()) {
+        for ((kind, old), (_, new)) in old
+            .policies
+            .by_precedence()
+            .into_iter()
+            .zip(new.policies.by_precedence())
+        {
             policies.get_mut(kind).reapply(old, new);
         }
     }
 }
 
 impl Policy {
-    fn by_pattern(&self) -> BTreeMap<&Pattern, Vec<&Entry>> {
+    fn by_pattern(&self) -> BTreeMap<&ResourcePattern, Vec<&Entry>> {
         let mut entries = BTreeMap::<_, Vec<_>>::new();
         for entry in self.entries() {
             entries.entry(&entry.pattern).or_default().push(entry);
@@ -73,21 +83,22 @@ impl Policy {
         entries
     }
 
-    /// Whether each entry of `other` with this decision has one here that is at least as wide.
+    /// Whether each entry of `other` with this decision is covered by an entry of `self` with the same pattern.
     fn includes(&self, other: &Self, decision: Decision) -> bool {
-        let own = self.by_pattern();
+        let own_entries = self.by_pattern();
         other
             .entries()
             .filter(|entry| entry.decision == decision)
             .all(|entry| {
-                let mut candidates = own.get(&entry.pattern).into_iter().flatten();
+                let mut candidates = own_entries.get(&entry.pattern).into_iter().flatten();
                 candidates.any(|candidate| candidate.includes(entry))
             })
     }
 
     fn reapply(&mut self, old: &Self, new: &Self) {
         let (before, after) = (old.by_pattern(), new.by_pattern());
-        let mut changed: BTreeSet<&Pattern> = before.keys().chain(after.keys()).copied().collect();
+        let mut changed: BTreeSet<&ResourcePattern> =
+            before.keys().chain(after.keys()).copied().collect();
         changed.retain(|pattern| before.get(pattern) != after.get(pattern));
         self.remove(|pattern| changed.contains(pattern));
         let entries = new
@@ -98,9 +109,10 @@ impl Policy {
 }
 
 impl Entry {
+    /// Whether this entry has the same decision as `other`, and at least its actions and networks.
     fn includes(&self, other: &Self) -> bool {
         // An empty list stands for all addresses.
-        let has_addresses = self.networks.is_empty()
+        let covers_addresses = self.networks.is_empty()
             || !other.networks.is_empty()
                 && other
                     .networks
@@ -108,6 +120,6 @@ impl Entry {
                     .all(|network| self.networks.contains(network));
         self.decision == other.decision
             && self.actions.or(other.actions) == self.actions
-            && has_addresses
+            && covers_addresses
     }
 }

@@ -1,17 +1,19 @@
-//! The users that a start creates, from keys and from `plain_acl.yml`. Each is created only once.
+//! Creates the initial ACL 2.0 users at broker startup: the Super users (administrators) named in the configuration,
+//! and accounts migrated from `plain_acl.yml`. Each name is recorded in `Users::migrated`, so that a restart does not
+//! recreate a deleted user.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use minimq_protocol::body::UserInfo;
 
-use super::files::{AclFileError, Files};
+use super::files::{AccountFiles, AclFileError};
 use super::user_file::UserFile;
 use super::users::{UserError, Users};
 use super::{AclSettings, AddressList, audit};
 use crate::clock::Clock;
 
-/// The Super users in a broker's keys.
+/// The Super users named in a broker's configuration.
 #[derive(Default)]
 pub struct ConfiguredUsers {
     /// The first administrator.
@@ -21,14 +23,15 @@ pub struct ConfiguredUsers {
 }
 
 impl ConfiguredUsers {
-    /// Whether the keys name no user.
+    /// Whether the configuration names no user.
     pub fn is_empty(&self) -> bool {
         self.initial.is_none() && self.inner.is_none()
     }
 
-    /// Whether `users` are only those that a start creates, and the first administrator has its first password.
+    /// Whether `users` has only users created at startup, and the first administrator still has the configured
+    /// password.
     pub fn are_unchanged_in(&self, users: &Users) -> bool {
-        users.are_all_provided()
+        users.are_all_initial()
             && self.initial.as_ref().is_none_or(|initial| {
                 let user = users.by_name.get(&initial.username);
                 user.map(|user| &user.password.0) == initial.password.as_ref()
@@ -36,27 +39,29 @@ impl ConfiguredUsers {
     }
 }
 
-/// Adds `configured`, and the accounts in the files of `migrate`. Without `writes` it only checks them.
+/// Adds the `configured` users, and the accounts in the ACL files of `migrate`, to the users file at `path`. If
+/// `persist` is false, only validates them.
 ///
 /// # Errors
 /// A file cannot be read or written, or an account cannot be a user.
-pub fn provide_users(
+pub fn create_initial_users(
     path: &Path,
     configured: &ConfiguredUsers,
     migrate: Option<&AclSettings>,
-    writes: bool,
+    persist: bool,
 ) -> Result<(), AclFileError> {
     let mut file = UserFile::open(path)?;
     let before = file.users.clone();
     let mut users = Users::clone(&before);
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
-        // A file of an earlier release does not say that the first administrator was deleted, but it has a successor.
-        let has_successor = users
+        // A file written by an earlier release does not record that the first administrator was deleted. If an enabled
+        // administrator exists, do not create the first one again.
+        let has_other_admin = users
             .by_name
             .iter()
             .any(|(name, user)| user.is_super && user.is_enabled && Some(name) != inner_name);
-        if has_successor && Some(&initial.username) != inner_name {
+        if has_other_admin && Some(&initial.username) != inner_name {
             users.migrated.insert(initial.username.clone());
         }
         create_once(&mut users, initial)?;
@@ -67,7 +72,7 @@ pub fn provide_users(
     if let Some(settings) = migrate {
         migrate_accounts(settings, &mut users)?;
     }
-    if writes {
+    if persist {
         file.save(&users)?;
         for name in file
             .users
@@ -75,7 +80,7 @@ pub fn provide_users(
             .keys()
             .filter(|name| !before.by_name.contains_key(*name))
         {
-            audit::own_change(&format!("create the user {name} at the start"));
+            audit::log_local_change(&format!("create the user {name} at the start"));
         }
     }
     Ok(())
@@ -87,7 +92,7 @@ fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
     match users.by_name.get(name) {
         None if is_first_time => users
             .create(info, true)
-            .map_err(|error| no_user(name, &error))?,
+            .map_err(|error| invalid_user_error(name, &error))?,
         None => tracing::warn!(
             "the configured user {name} is not created, because it was deleted or another Super user exists: `mqadmin user create` adds it"
         ),
@@ -100,7 +105,7 @@ fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
 }
 
 fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), AclFileError> {
-    let (_, rules) = Files::open(
+    let (_, rules) = AccountFiles::open(
         settings.default_file.clone(),
         settings.folder.clone(),
         Clock::system(),
@@ -129,15 +134,15 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
         let created = users
             .create(&info, true)
             .and_then(|()| users.user_mut(name));
-        let user = created.map_err(|error| no_user(name, &error))?;
+        let user = created.map_err(|error| invalid_user_error(name, &error))?;
         user.is_super = account.admin;
-        user.policies = Arc::new(permissions.migrated());
+        user.policies = Arc::new(permissions.migrated_policies());
         if account.white_list != AddressList::default() {
             tracing::warn!(
                 "the whiteRemoteAddress of {name} is not migrated: the user must sign its requests"
             );
         }
-        if account.admin && permissions.has_lists() {
+        if account.admin && permissions.has_named_permissions() {
             tracing::warn!(
                 "the admin account {name} becomes a Super user, which topicPerms and groupPerms do not limit"
             );
@@ -146,6 +151,6 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
     Ok(())
 }
 
-fn no_user(name: &str, error: &UserError) -> AclFileError {
+fn invalid_user_error(name: &str, error: &UserError) -> AclFileError {
     AclFileError::Wrong(format!("`{name}` cannot become a user: {error}"))
 }
