@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use minimq_common::config::{Config, ConfigError, Origin, Sources, Warning, find_key};
-use minimq_common::internal::{Given, LayeredConfig};
+use minimq_common::internal::{LayeredConfig, RawSetting};
 
 use super::BrokerConfig;
 use super::by_name::is_local_key;
@@ -40,7 +40,7 @@ enum Layer {
 #[derive(Clone)]
 struct Assignment {
     layer: Layer,
-    given: Given,
+    given: RawSetting,
 }
 
 /// All that decides the keys of a broker.
@@ -94,7 +94,7 @@ impl BrokerSources<'_> {
         rejected.extend(conflicts_with_altered_keys(&assignments));
 
         let mut config = resolve(&self.user, assignments.iter(), warnings)?;
-        for (Given { key, value, origin }, reason) in rejected {
+        for (RawSetting { key, value, origin }, reason) in rejected {
             if !config.get().has_value(&key, &value) {
                 config.add_warning(Warning::Literal {
                     origin,
@@ -125,7 +125,7 @@ impl BrokerSources<'_> {
         let of_program = |layer, (key, value): &(String, String)| {
             Assignment::new(
                 layer,
-                Given {
+                RawSetting {
                     key: key.clone(),
                     value: value.clone(),
                     origin: Origin::Default,
@@ -195,7 +195,7 @@ impl BrokerSources<'_> {
         baseline: &BrokerConfig,
         ignored: &mut IgnoredKeys,
     ) -> Option<&'static str> {
-        let Given { key, value, .. } = &assignment.given;
+        let RawSetting { key, value, .. } = &assignment.given;
         let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
         // In a container, the advertised port is the host's, and the broker has to go on listening on its own.
         if is_altered && ["listenPort", "storePathRootDir"].contains(&key.as_str()) {
@@ -219,7 +219,7 @@ impl BrokerSources<'_> {
 }
 
 impl Assignment {
-    fn new(layer: Layer, mut given: Given) -> Self {
+    fn new(layer: Layer, mut given: RawSetting) -> Self {
         if let Some(declared) = find_key::<BrokerConfig>(&given.key) {
             declared.name.clone_into(&mut given.key);
         }
@@ -239,7 +239,7 @@ fn resolve<'a>(
 /// Whoever starts a broker does not see its altered keys, so the start names the losing side of a conflict with them.
 fn conflicts_with_altered_keys(
     assignments: &[Assignment],
-) -> impl Iterator<Item = (Given, &'static str)> {
+) -> impl Iterator<Item = (RawSetting, &'static str)> {
     assignments.iter().filter_map(|loser| {
         let winner = assignments.iter().rfind(|other| other.given.key == loser.given.key)?;
         let reason = match (loser.layer, winner.layer) {

@@ -1,11 +1,13 @@
-//! Settings of RocketMQ that are accepted with a warning, so that a file that works there works here.
+//! RocketMQ settings that the configuration loader accepts with a warning, so that a file that works in RocketMQ also
+//! works in mini-MQ.
 
-/// A value that RocketMQ silently replaces.
+/// The replacement for an out-of-range value that RocketMQ silently clamps, and the text of the warning.
 pub(super) struct Clamped {
     pub(super) value: &'static str,
     pub(super) reason: &'static str,
 }
 
+/// Returns the clamped value, or `None` if `value` needs no clamping.
 pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
     match (key, value.trim().parse::<i32>().ok()?) {
         ("diskMaxUsedSpaceRatio", ..10) => Some(Clamped {
@@ -20,8 +22,8 @@ pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
     }
 }
 
-/// What does the job of a key that is unknown here.
-pub(super) fn replacement(key: &str) -> Option<&'static str> {
+/// Advice on what to use instead of a RocketMQ key that mini-MQ does not have.
+pub(super) fn replacement_advice(key: &str) -> Option<&'static str> {
     key.starts_with("tiered").then_some(
         "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
     )

@@ -1,4 +1,5 @@
-//! Errors and warnings about configuration. Each says where the value is and what would be right.
+//! Errors and warnings from loading or updating a server's configuration. Each says where the value was set and what is
+//! expected.
 
 use std::fmt;
 use std::io;
@@ -59,7 +60,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Values that contradict each other, found by a role's own check.
+/// Values that contradict each other, found by a server's own validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {expected}")]
 pub struct Invalid {
@@ -79,10 +80,10 @@ impl Invalid {
     }
 }
 
-/// Why a role could not read its configuration at start.
+/// Why a server could not read its configuration at startup.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file of `-c` could not be read.
+    /// The configuration file (option `-c`) could not be read.
     #[error("cannot read the configuration file {}: {source}", path.display())]
     Unreadable {
         /// The file.
@@ -90,7 +91,7 @@ pub enum ConfigError {
         /// The system's error.
         source: io::Error,
     },
-    /// The file of `-c` is not a properties file.
+    /// The configuration file is not a properties file.
     #[error("configuration file {}: {source}", path.display())]
     NotProperties {
         /// The file.
@@ -118,29 +119,29 @@ pub enum Warning {
         /// The known key with the most similar name.
         similar: Option<&'static str>,
     },
-    /// The key is known but has no effect here.
+    /// A RocketMQ key that has no effect in mini-MQ.
     Ignored {
         /// Where the key was set.
         origin: Origin,
         /// The key.
         key: &'static str,
-        /// Why.
+        /// Why the key has no effect.
         reason: &'static str,
     },
-    /// The setting may not do what was meant. For example, quotes around a value belong to it.
+    /// The setting may not do what was intended. For example, quotes around a value are taken literally.
     Literal {
         /// Where the key was set.
         origin: Origin,
         /// The key.
         key: String,
-        /// How it is taken, and what to do.
+        /// How the value is interpreted, and how to fix it.
         reason: &'static str,
     },
-    /// A word that belongs to no option of the command line. RocketMQ ignores such words too.
+    /// A command-line argument that belongs to no option. RocketMQ ignores such arguments too.
     Word(String),
-    /// A file sets a key more than once. The last value counts.
+    /// A file sets a key more than once. The last value wins.
     Repeated {
-        /// Where the value that counts was set.
+        /// Where the last value was set.
         origin: Origin,
         /// The key.
         key: String,
@@ -192,12 +193,12 @@ pub enum UpdateError {
     /// The key is unknown.
     #[error("there is no key {0}")]
     Unknown(String),
-    /// The key cannot be changed while the role runs.
+    /// The key cannot be changed while the server runs.
     #[error("{key} cannot be changed at run time{}", reason.map(|r| format!(": it has no effect here, {r}")).unwrap_or_default())]
     NotMutable {
         /// The key.
         key: &'static str,
-        /// If the key has no effect here: why.
+        /// If mini-MQ ignores the key, the reason for that.
         reason: Option<&'static str>,
     },
     /// The key does not accept this value.

@@ -1,4 +1,8 @@
-//! The configuration of a running role: read without a lock, changed as a whole, and stored in the properties file.
+//! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
+//! to the properties file.
+//!
+//! An *overlay* is a set of values that are stored elsewhere and override all local sources (file, environment, command
+//! line).
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -7,11 +11,11 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 
-use super::sources::Given;
+use super::sources::RawSetting;
 use super::{
     ConfigError, Invalid, Key, Origin, Problem, Reading, Section, Sources, UpdateError, Warning,
     adapted, find_key, paths, safety,
-    security::{HIDDEN, without_secret},
+    security::{SECRET_MASK, mask_if_secret},
 };
 use crate::atomic_file;
 use crate::clock::Clock;
@@ -21,11 +25,11 @@ use crate::similar;
 /// The values at one moment. Cheap to get. Do not keep it across an await.
 pub type Snapshot<T> = Guard<Arc<T>>;
 
-/// A role's own rules for its values: computes what follows from several keys, and refuses values that contradict
-/// each other. Called at start and at every change.
+/// A server's validation hook: computes values that depend on several keys, and rejects contradictions. Called at
+/// startup and at every update.
 pub type Finish<T> = fn(&mut T) -> Result<(), Invalid>;
 
-/// The configuration of a running role.
+/// The configuration of a running server.
 pub struct Config<T: Section> {
     values: ArcSwap<T>,
     state: Mutex<State>,
@@ -35,45 +39,46 @@ pub struct Config<T: Section> {
 }
 
 struct State {
-    /// Known keys that were set, with the source whose value counts.
-    given: HashMap<&'static str, Origin>,
+    /// The known keys that were set explicitly, each with the origin of its effective value.
+    explicit_keys: HashMap<&'static str, Origin>,
     /// Changed keys that the environment or the command line will set again at the next start.
     overridden_at_start: HashMap<&'static str, Origin>,
-    /// The keys of the overlay, each with the value that it hides.
+    /// The keys of the overlay, each with the local value that the overlay hides.
     overlaid: HashMap<&'static str, String>,
     /// Unknown keys in the order in which they were read.
     unknown: Vec<(String, String)>,
     /// The properties file in which changes are stored.
-    store: Option<PathBuf>,
+    save_path: Option<PathBuf>,
     version: Version,
 }
 
 impl State {
-    /// `values` with another overlay, and the values that this one hides.
+    /// Returns `values` with the current overlay replaced by `overlay`, and the local values that the new overlay
+    /// hides.
     fn replace_overlay<T: Section>(
         &self,
         values: &T,
         overlay: &[(&str, &str)],
     ) -> (T, HashMap<&'static str, String>) {
         let mut values = values.clone();
-        for (key, own) in &self.overlaid {
-            let restored = values.set(key, own, Reading::Start);
+        for (key, local_value) in &self.overlaid {
+            let restored = values.set(key, local_value, Reading::Start);
             debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
         }
         let mut overlaid = HashMap::new();
-        values.clone().show(&mut |key, own| {
+        values.clone().show(&mut |key, local_value| {
             if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
                 && values.set(key.name, value, Reading::RunTime).is_ok()
             {
-                overlaid.insert(key.name, own.unwrap_or_default());
+                overlaid.insert(key.name, local_value.unwrap_or_default());
             }
         });
-        values.derive(&|name| self.given.contains_key(name) || overlaid.contains_key(name));
+        values.derive(&|name| self.explicit_keys.contains_key(name) || overlaid.contains_key(name));
         (values, overlaid)
     }
 }
 
-/// Counts changes, as in the header of code 26.
+/// The version of the configuration, as reported in the answer to `GET_BROKER_CONFIG`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     /// Time of the last change, or of the start if there was none.
@@ -120,10 +125,10 @@ impl<T: Section> Config<T> {
         Self::load_with(sources, |_| Ok(()), Clock::system())
     }
 
-    /// [`Config::load`] with a role's own rules for its values, and its clock.
+    /// Like [`Config::load`], with a validation hook and a clock.
     ///
     /// # Errors
-    /// As [`Config::load`]. If the rules refuse a value, the error names the place where it was set.
+    /// As [`Config::load`]. If the hook rejects a value, the error says where the value was set.
     #[doc(hidden)]
     pub fn load_with(
         sources: &Sources,
@@ -131,53 +136,54 @@ impl<T: Section> Config<T> {
         clock: Clock,
     ) -> Result<Self, ConfigError> {
         let mut warnings = Vec::new();
-        let ordered = sources.given::<T>(&mut warnings)?;
+        let ordered = sources.read_settings::<T>(&mut warnings)?;
         Self::resolve(sources, ordered, warnings, finish, clock)
     }
 
     fn resolve(
         sources: &Sources,
-        ordered: Vec<Given>,
+        ordered: Vec<RawSetting>,
         mut warnings: Vec<Warning>,
         finish: Finish<T>,
         clock: Clock,
     ) -> Result<Self, ConfigError> {
         let mut values = T::default();
-        let mut given: HashMap<&'static str, Origin> = HashMap::new();
+        let mut explicit_keys: HashMap<&'static str, Origin> = HashMap::new();
         let mut unknown: Vec<(String, String)> = Vec::new();
-        let mut last: Vec<(Option<&'static Key>, Given)> = Vec::new();
-        // Parse only the value that counts. A wrong value that is overridden is no error.
-        for one in ordered {
-            let key = find_key::<T>(&one.key);
-            let name = |key: Option<&'static Key>, one: &Given| {
-                key.map_or(one.key.clone(), |key| key.name.to_owned())
+        let mut effective: Vec<(Option<&'static Key>, RawSetting)> = Vec::new();
+        // Parse only the last value of each key. An invalid value that is overridden is not an error.
+        for setting in ordered {
+            let key = find_key::<T>(&setting.key);
+            let name = |key: Option<&'static Key>, setting: &RawSetting| {
+                key.map_or(setting.key.clone(), |key| key.name.to_owned())
             };
-            last.retain(|(other_key, other)| name(*other_key, other) != name(key, &one));
-            last.push((key, one));
+            effective.retain(|(other_key, other)| name(*other_key, other) != name(key, &setting));
+            effective.push((key, setting));
         }
-        let mut problems = sources.unread_security::<T>(&|key| value_of::<T>(&last, key));
-        expand_paths::<T>(&mut last, &mut warnings, &mut problems);
-        let home = value_of::<T>(&last, "rocketmqHome");
+        let mut problems =
+            sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
+        expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
+        let home = effective_value_of::<T>(&effective, "rocketmqHome");
         if let Some(file) =
-            find_key::<T>("aclFile").and_then(|_| paths::accounts(home, sources.file()))
+            find_key::<T>("aclFile").and_then(|_| paths::find_acl_file(home, sources.file()))
         {
             let _ = values.set("aclFile", &file.to_string_lossy(), Reading::Start);
         }
         for (
             key,
-            Given {
+            RawSetting {
                 key: spelling,
                 value,
                 origin,
             },
-        ) in last
+        ) in effective
         {
             if key.is_none_or(|key| key.ignored.is_some())
-                && let Some(expected) = safety::refusal(&spelling, &value)
+                && let Some(expected) = safety::rejection_reason(&spelling, &value)
             {
                 problems.push(Problem {
                     origin,
-                    value: without_secret(&spelling, &value),
+                    value: mask_if_secret(&spelling, &value),
                     key: spelling,
                     expected,
                 });
@@ -185,7 +191,7 @@ impl<T: Section> Config<T> {
             }
             let Some(key) = key else {
                 let key = spelling.clone();
-                warnings.push(match adapted::replacement(&key) {
+                warnings.push(match adapted::replacement_advice(&key) {
                     Some(reason) => Warning::Literal {
                         origin,
                         key,
@@ -197,7 +203,7 @@ impl<T: Section> Config<T> {
                         similar: most_similar::<T>(&spelling),
                     },
                 });
-                let value = without_secret(&spelling, &value);
+                let value = mask_if_secret(&spelling, &value);
                 unknown.push((spelling, value));
                 continue;
             };
@@ -208,11 +214,14 @@ impl<T: Section> Config<T> {
                     reason,
                 });
             }
-            let (in_force, remark) = match adapted::clamped(key.name, &value) {
+            let (effective_value, remark) = match adapted::clamped(key.name, &value) {
                 Some(clamped) => (clamped.value, Some(clamped.reason)),
-                None => (value.as_str(), literal(&value)),
+                None => (value.as_str(), literal_syntax_warning(&value)),
             };
-            match (values.set(key.name, in_force, Reading::Start), remark) {
+            match (
+                values.set(key.name, effective_value, Reading::Start),
+                remark,
+            ) {
                 (Err(mut expected), _) => {
                     expected.extend(remark.into_iter().flat_map(|reason| ["; ", reason]));
                     problems.push(problem(key, &value, expected, origin.clone()));
@@ -224,13 +233,16 @@ impl<T: Section> Config<T> {
                 }),
                 (Ok(_), None) => {}
             }
-            given.insert(key.name, origin);
+            explicit_keys.insert(key.name, origin);
         }
         if problems.is_empty() {
-            values.derive(&|name| given.contains_key(name));
+            values.derive(&|name| explicit_keys.contains_key(name));
             if let Err(invalid) = finish(&mut values) {
-                let origin = given.get(invalid.key).cloned().unwrap_or(Origin::Default);
-                problems.push(problem_of(&values, invalid, origin));
+                let origin = explicit_keys
+                    .get(invalid.key)
+                    .cloned()
+                    .unwrap_or(Origin::Default);
+                problems.push(validation_problem(&values, invalid, origin));
             }
         }
         if !problems.is_empty() {
@@ -241,11 +253,11 @@ impl<T: Section> Config<T> {
             counter: 0,
         };
         let state = State {
-            given,
+            explicit_keys,
             overridden_at_start: HashMap::new(),
             overlaid: HashMap::new(),
             unknown,
-            store: sources.file().map(PathBuf::from),
+            save_path: sources.file().map(PathBuf::from),
             version,
         };
         Ok(Self {
@@ -257,7 +269,7 @@ impl<T: Section> Config<T> {
         })
     }
 
-    /// A configuration with these values, unchecked and not stored. For tests and embedded roles.
+    /// A configuration with these values, neither validated nor saved. For tests and embedded servers.
     #[must_use]
     #[doc(hidden)]
     pub fn from_values(values: T) -> Self {
@@ -267,16 +279,16 @@ impl<T: Section> Config<T> {
             counter: 0,
         };
         // Treat every key as set, so that derived values are not computed again.
-        let mut given = HashMap::new();
+        let mut explicit_keys = HashMap::new();
         T::keys(&mut |key| {
-            given.insert(key.name, Origin::Default);
+            explicit_keys.insert(key.name, Origin::Default);
         });
         let state = State {
-            given,
+            explicit_keys,
             overridden_at_start: HashMap::new(),
             overlaid: HashMap::new(),
             unknown: Vec::new(),
-            store: None,
+            save_path: None,
             version,
         };
         Self {
@@ -295,14 +307,14 @@ impl<T: Section> Config<T> {
         self.values.load()
     }
 
-    /// The values now, for keeping.
+    /// The current values, in a form that may be held for long or across an await.
     #[must_use]
     #[doc(hidden)]
     pub fn to_arc(&self) -> Arc<T> {
         self.values.load_full()
     }
 
-    /// Warnings of the start.
+    /// The warnings from loading the configuration.
     #[must_use]
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
@@ -320,7 +332,7 @@ impl<T: Section> Config<T> {
     pub fn origin(&self, key: &str) -> Origin {
         self.state
             .lock()
-            .given
+            .explicit_keys
             .get(key)
             .cloned()
             .unwrap_or(Origin::Default)
@@ -329,10 +341,11 @@ impl<T: Section> Config<T> {
     /// Stores later changes in this file. By default they go to the file of `-c`, or are not stored if there is none.
     #[doc(hidden)]
     pub fn store_in(&self, path: PathBuf) {
-        self.state.lock().store = Some(path);
+        self.state.lock().save_path = Some(path);
     }
 
-    /// Changes values at run time. `text` is in properties format, as in the body of codes 25 and 318.
+    /// Changes values at run time. `text` is in properties format, as in the body of `UPDATE_BROKER_CONFIG` and
+    /// `UPDATE_NAMESRV_CONFIG`.
     ///
     /// # Errors
     /// As [`Config::update`], or the text is not in properties format.
@@ -348,19 +361,21 @@ impl<T: Section> Config<T> {
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
     /// file could not be written.
     #[doc(hidden)]
-    pub fn update(&self, wanted: &PropertiesFile) -> Result<Update, UpdateError> {
+    pub fn update(&self, requested: &PropertiesFile) -> Result<Update, UpdateError> {
         let mut state = self.state.lock();
         let old = self.values.load_full();
         let mut new = T::clone(&old);
         let mut keys: Vec<&'static Key> = Vec::new();
-        for entry in wanted.entries() {
+        for entry in requested.entries() {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
-                let mut with = T::clone(&old);
+                let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
-                    && with.set(key.name, entry.value, Reading::RunTime).is_ok()
-                    && differences(&*old, &with).is_empty()
+                    && candidate
+                        .set(key.name, entry.value, Reading::RunTime)
+                        .is_ok()
+                    && differences(&*old, &candidate).is_empty()
                 {
                     continue;
                 }
@@ -381,14 +396,15 @@ impl<T: Section> Config<T> {
             return Ok(Update::default());
         }
         new.derive(&|name| {
-            state.given.contains_key(name)
+            state.explicit_keys.contains_key(name)
                 || state.overlaid.contains_key(name)
                 || keys.iter().any(|key| key.name == name)
         });
-        (self.finish)(&mut new)
-            .map_err(|invalid| UpdateError::Value(problem_of(&new, invalid, Origin::RunTime)))?;
-        if let Some(path) = &state.store {
-            store(path, &new, &keys)?;
+        (self.finish)(&mut new).map_err(|invalid| {
+            UpdateError::Value(validation_problem(&new, invalid, Origin::RunTime))
+        })?;
+        if let Some(path) = &state.save_path {
+            save_to_file(path, &new, &keys)?;
         }
 
         let mut update = Update {
@@ -402,7 +418,7 @@ impl<T: Section> Config<T> {
         };
         for key in keys {
             state.overlaid.remove(key.name);
-            let before = state.given.insert(key.name, Origin::RunTime);
+            let before = state.explicit_keys.insert(key.name, Origin::RunTime);
             if let Some(before @ (Origin::Environment(_) | Origin::CommandLine)) = before {
                 state.overridden_at_start.insert(key.name, before.clone());
                 update.overridden_at_start.push((key.name, before));
@@ -411,11 +427,11 @@ impl<T: Section> Config<T> {
         Ok(update)
     }
 
-    /// Changes values for as long as the role runs, mutable or not, and stores them nowhere: for what the role itself
-    /// decides otherwise.
+    /// Changes values in memory only, even those of immutable keys. For settings that the server itself decides to
+    /// override.
     #[doc(hidden)]
     pub fn override_with(&self, change: impl FnOnce(&mut T)) {
-        let _one_at_a_time = self.state.lock();
+        let _guard = self.state.lock();
         let mut values = T::clone(&self.values.load_full());
         change(&mut values);
         self.values.store(Arc::new(values));
@@ -424,7 +440,7 @@ impl<T: Section> Config<T> {
     /// Whether a source or an update has set this key.
     #[doc(hidden)]
     pub fn is_given(&self, key: &str) -> bool {
-        self.state.lock().given.contains_key(key)
+        self.state.lock().explicit_keys.contains_key(key)
     }
 
     /// The output of `-p`: every key as `key=value`, unknown keys last. Secrets are hidden.
@@ -439,13 +455,13 @@ impl<T: Section> Config<T> {
         self.print(|key| key.important, false)
     }
 
-    /// The body of codes 26 and 319 in properties format: every key that is set, and the unknown keys of the start.
-    /// Secrets are hidden.
+    /// The body of the answer to `GET_BROKER_CONFIG` and `GET_NAMESRV_CONFIG`, in properties format: every key that has
+    /// a value, and the unknown keys read at startup. Secrets are masked.
     #[must_use]
     pub fn export(&self) -> String {
         let mut out = String::new();
-        self.each_once(|key, value| {
-            if let Some(value) = hidden(key, value) {
+        self.for_each_unique_key(|key, value| {
+            if let Some(value) = mask_secret(key, value) {
                 append_pair(&mut out, key.name, &value);
             }
         });
@@ -455,7 +471,7 @@ impl<T: Section> Config<T> {
         out
     }
 
-    fn print(&self, wanted: impl Fn(&Key) -> bool, unknown: bool) -> String {
+    fn print(&self, is_selected: impl Fn(&Key) -> bool, include_unknown: bool) -> String {
         let mut out = String::new();
         let mut line = |key: &str, value: &str| {
             out.push_str(key);
@@ -463,12 +479,12 @@ impl<T: Section> Config<T> {
             out.push_str(value);
             out.push('\n');
         };
-        self.each_once(|key, value| {
-            if wanted(key) {
-                line(key.name, &hidden(key, value).unwrap_or_default());
+        self.for_each_unique_key(|key, value| {
+            if is_selected(key) {
+                line(key.name, &mask_secret(key, value).unwrap_or_default());
             }
         });
-        if unknown {
+        if include_unknown {
             self.state
                 .lock()
                 .unknown
@@ -479,7 +495,7 @@ impl<T: Section> Config<T> {
     }
 
     /// Visits each key once, even if several sections declare it.
-    fn each_once(&self, mut visit: impl FnMut(&'static Key, Option<String>)) {
+    fn for_each_unique_key(&self, mut visit: impl FnMut(&'static Key, Option<String>)) {
         let mut seen = HashSet::new();
         self.values.load().show(&mut |key, value| {
             if seen.insert(key.name) {
@@ -489,7 +505,7 @@ impl<T: Section> Config<T> {
     }
 }
 
-/// For a role whose values come from more places than [`Sources`] knows.
+/// Extra methods of `Config` for a server that has more configuration sources than [`Sources`] covers.
 pub trait LayeredConfig<T>: Sized {
     /// All values that `sources` set. Later ones override earlier ones.
     ///
@@ -498,25 +514,25 @@ pub trait LayeredConfig<T>: Sized {
     fn read_given(
         sources: &Sources,
         warnings: &mut Vec<Warning>,
-    ) -> Result<Vec<Given>, ConfigError>;
+    ) -> Result<Vec<RawSetting>, ConfigError>;
 
-    /// [`Config::load`] for a role that has put the values of `sources`, and others, in order itself.
+    /// Like [`Config::load`], but the caller supplies all values, in order of increasing precedence.
     ///
     /// # Errors
-    /// As there.
+    /// As `Config::load`.
     fn load_given(
         sources: &Sources,
-        ordered: Vec<Given>,
+        ordered: Vec<RawSetting>,
         warnings: Vec<Warning>,
     ) -> Result<Self, ConfigError>;
 
-    /// Adds a warning of the start.
+    /// Adds to the warnings from loading the configuration.
     fn add_warning(&mut self, warning: Warning);
 
     /// The source that will undo the change of this key at the next start.
     fn overriding_origin(&self, key: &str) -> Option<Origin>;
 
-    /// Replaces the overlay: valid values that are stored elsewhere, and override all sources. An update takes its keys out of it.
+    /// Replaces the overlay, whose values must be valid. A later update of a key removes that key from the overlay.
     fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update;
 
     /// The values that [`Self::set_overlay`] would give.
@@ -530,13 +546,13 @@ impl<T: Section> LayeredConfig<T> for Config<T> {
     fn read_given(
         sources: &Sources,
         warnings: &mut Vec<Warning>,
-    ) -> Result<Vec<Given>, ConfigError> {
-        sources.given::<T>(warnings)
+    ) -> Result<Vec<RawSetting>, ConfigError> {
+        sources.read_settings::<T>(warnings)
     }
 
     fn load_given(
         sources: &Sources,
-        ordered: Vec<Given>,
+        ordered: Vec<RawSetting>,
         warnings: Vec<Warning>,
     ) -> Result<Self, ConfigError> {
         Self::resolve(sources, ordered, warnings, |_| Ok(()), Clock::system())
@@ -586,12 +602,15 @@ impl<T: Section> std::fmt::Debug for Config<T> {
     }
 }
 
-/// The value that counts for a key, as it was written.
-fn value_of<T: Section>(given: &[(Option<&'static Key>, Given)], name: &str) -> Option<String> {
+/// The unparsed effective value of a key, or else its default. `None` if that is blank.
+fn effective_value_of<T: Section>(
+    given: &[(Option<&'static Key>, RawSetting)],
+    name: &str,
+) -> Option<String> {
     let found = given
         .iter()
         .find(|(key, _)| key.is_some_and(|key| key.is(name)));
-    let mut value = found.map(|(_, one)| one.value.clone());
+    let mut value = found.map(|(_, setting)| setting.value.clone());
     if value.is_none() {
         T::default().show(&mut |key, default| {
             if key.is(name) {
@@ -603,12 +622,12 @@ fn value_of<T: Section>(given: &[(Option<&'static Key>, Given)], name: &str) -> 
 }
 
 fn expand_paths<T: Section>(
-    given: &mut [(Option<&'static Key>, Given)],
+    given: &mut [(Option<&'static Key>, RawSetting)],
     warnings: &mut Vec<Warning>,
     problems: &mut Vec<Problem>,
 ) {
     for at in 0..given.len() {
-        let (Some(key), Given { value, origin, .. }) = &given[at] else {
+        let (Some(key), RawSetting { value, origin, .. }) = &given[at] else {
             continue;
         };
         if !paths::is_path(key) {
@@ -622,15 +641,16 @@ fn expand_paths<T: Section>(
             });
             continue;
         }
-        match paths::expand(value, &|name| value_of::<T>(given, name)) {
+        match paths::expand(value, &|name| effective_value_of::<T>(given, name)) {
             Ok(expanded) => given[at].1.value = expanded,
             Err(expected) => problems.push(problem(key, value, expected, origin.clone())),
         }
     }
 }
 
-/// Warns of characters that belong to the value although in other formats they would not.
-fn literal(value: &str) -> Option<&'static str> {
+/// A warning if the value has quotes or a trailing `#` comment, which the properties format treats as part of the
+/// value.
+fn literal_syntax_warning(value: &str) -> Option<&'static str> {
     let value = value.trim();
     let quoted = |quote| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {
@@ -642,7 +662,7 @@ fn literal(value: &str) -> Option<&'static str> {
     }
 }
 
-fn store<T: Section>(
+fn save_to_file<T: Section>(
     path: &std::path::Path,
     values: &T,
     keys: &[&'static Key],
@@ -676,10 +696,10 @@ fn store<T: Section>(
     )?)
 }
 
-fn hidden(key: &Key, value: Option<String>) -> Option<String> {
+fn mask_secret(key: &Key, value: Option<String>) -> Option<String> {
     value.map(|value| {
         if key.secret && !value.is_empty() {
-            HIDDEN.to_owned()
+            SECRET_MASK.to_owned()
         } else {
             value
         }
@@ -687,7 +707,7 @@ fn hidden(key: &Key, value: Option<String>) -> Option<String> {
 }
 
 fn problem(key: &Key, value: &str, expected: String, origin: Origin) -> Problem {
-    let value = if key.secret { HIDDEN } else { value };
+    let value = if key.secret { SECRET_MASK } else { value };
     Problem {
         origin,
         key: key.name.into(),
@@ -696,17 +716,17 @@ fn problem(key: &Key, value: &str, expected: String, origin: Origin) -> Problem 
     }
 }
 
-fn problem_of<T: Section>(values: &T, invalid: Invalid, origin: Origin) -> Problem {
-    let mut shown = None;
+fn validation_problem<T: Section>(values: &T, invalid: Invalid, origin: Origin) -> Problem {
+    let mut displayed_value = None;
     values.show(&mut |key, value| {
         if key.name == invalid.key {
-            shown = hidden(key, value);
+            displayed_value = mask_secret(key, value);
         }
     });
     Problem {
         origin,
         key: invalid.key.into(),
-        value: shown.unwrap_or_default(),
+        value: displayed_value.unwrap_or_default(),
         expected: invalid.expected,
     }
 }
@@ -723,8 +743,8 @@ fn differences<T: Section>(old: &T, new: &T) -> Vec<Change> {
         {
             changed.push(Change {
                 key: key.name,
-                old: hidden(key, old),
-                new: hidden(key, value),
+                old: mask_secret(key, old),
+                new: mask_secret(key, value),
             });
         }
     });

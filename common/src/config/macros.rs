@@ -106,6 +106,7 @@ macro_rules! config {
     };
 }
 
+/// Helper of `config!`: applies one flag to a `Key` declaration.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_flag {
@@ -142,6 +143,7 @@ macro_rules! __config_flag {
     };
 }
 
+/// Helper of `config!`: expands to the check of a `range` flag, and to nothing for other flags.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_range {
@@ -151,6 +153,7 @@ macro_rules! __config_range {
     ($value:ident, $flag:ident $(($($arg:tt)*))?) => {};
 }
 
+/// Helper of `config!`: recomputes a `derived` field unless its key was set. Expands to nothing for other flags.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_derive {

@@ -1,14 +1,17 @@
 //! Configuration. Each key is declared once with `config!`: its name, type, default, description
 //! and flags. The declaration makes the struct, the parser, the listing and the rules for changes at run time.
 //!
-//! Values come from these sources, later ones override earlier ones: the declared default, the properties file of
+//! Values come from these sources, and later ones override earlier ones: the declared default, the properties file of
 //! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,
-//! `MINIMQ_TLS_SERVER_MODE`), and `--set key=value` or options that set a key. Unknown keys of the file and the
-//! command line cause a warning, are kept and listed. Unknown variables do not, because all roles on a machine share
-//! the environment. A key that asks for safety and would have no effect is an error (`safety`, `security`). Paths are expanded (`paths`).
+//! `MINIMQ_TLS_SERVER_MODE`), and `--set key=value` or options that set a key.
 //!
-//! * `Value`: the types a key may have · `Key`: a declaration as data
-//! * [`Sources`]: where values come from · [`Config`]: the values, readable without a lock
+//! Unknown keys in the file or on the command line cause a warning, and are kept and listed. Unknown environment
+//! variables do not, because all server roles on a machine share the environment. A key that requests durability or
+//! security but would have no effect is an error (modules `safety` and `security`). `~` and variables in paths are
+//! expanded (`paths`).
+//!
+//! * `Value` is implemented by the types that a key may have, and `Key` is a key's declaration.
+//! * [`Sources`] lists where values come from, and [`Config`] holds the values, readable without a lock.
 //!
 //! ```
 //! use minimq_common::config::{Config, Invalid, Sources};
@@ -82,7 +85,7 @@ pub use value::check_range;
 pub struct Key {
     /// The key as RocketMQ spells it.
     pub name: &'static str,
-    /// Other accepted names. Never written.
+    /// Other names that are accepted on input. Output always uses `name`.
     pub aliases: &'static [&'static str],
     /// Its description, from the declaration's comment.
     pub doc: &'static str,
@@ -90,11 +93,11 @@ pub struct Key {
     pub expected: &'static str,
     /// Whether it can be changed at run time. A change takes effect at once.
     pub mutable: bool,
-    /// Whether `-m` lists it.
+    /// Whether `-m` (`--printImportantConfig`) lists the key.
     pub important: bool,
     /// Whether its value is hidden.
     pub secret: bool,
-    /// Why the key has no effect here, if it has none.
+    /// Set for a RocketMQ key that has no effect in mini-MQ, with the reason.
     pub ignored: Option<&'static str>,
 }
 
@@ -127,10 +130,10 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn keys(visit: &mut dyn FnMut(&'static Key));
 
-    /// Sets the key `name` (not one of its other names) in every section that has it. Returns false if none has.
+    /// Sets the key `name` (not an alias) in every section that declares it. Returns false if no section does.
     ///
     /// # Errors
-    /// What would be right, as in "a number from 1 to 65535".
+    /// A description of the expected value, as in "a number from 1 to 65535".
     #[doc(hidden)]
     fn set(&mut self, name: &str, text: &str, reading: Reading) -> Result<bool, String>;
 
@@ -156,8 +159,8 @@ pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {
     found
 }
 
-/// Errors in a declaration that the compiler does not find: a name for two keys, two keys with the same environment
-/// variable, a key without description. Every role calls it in a unit test.
+/// Lists the mistakes in a declaration that the compiler cannot find: one name for two keys, two keys with the same
+/// environment variable, or a key without description. Every server calls this in a unit test.
 #[must_use]
 #[doc(hidden)]
 pub fn faults<T: Section>() -> Vec<String> {

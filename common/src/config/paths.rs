@@ -1,12 +1,12 @@
-//! Paths in a configuration: `~` and variables, and where the accounts are if no key says it.
+//! Expands `~` and variables in configured paths, and finds the ACL file when the key `aclFile` is not set.
 
 use std::path::{Path, PathBuf};
 
 use super::{Key, Value};
 
-/// A variable may name a key whose value has variables too, but not without end.
-const DEEPEST: usize = 8;
-const ACCOUNTS: &str = "conf/plain_acl.yml";
+/// Limits recursion: a variable may name a key whose value has variables too.
+const MAX_EXPANSION_DEPTH: usize = 8;
+const DEFAULT_ACL_FILE: &str = "conf/plain_acl.yml";
 
 /// Whether the value of a key is a path, or a list of paths.
 pub(super) fn is_path(key: &Key) -> bool {
@@ -15,19 +15,24 @@ pub(super) fn is_path(key: &Key) -> bool {
 
 /// Replaces `~`, `${NAME}` and `$NAME` in each path of a list. A name is a key, a variable of the environment, or `user.home`.
 /// An error says what is expected.
-pub(super) fn expand(list: &str, key: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let paths = list.split(',').map(|path| expand_one(path, key, DEEPEST));
+pub(super) fn expand(
+    list: &str,
+    lookup_key: &dyn Fn(&str) -> Option<String>,
+) -> Result<String, String> {
+    let paths = list
+        .split(',')
+        .map(|path| expand_one(path, lookup_key, MAX_EXPANSION_DEPTH));
     Ok(paths.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
 fn expand_one(
     path: &str,
-    key: &dyn Fn(&str) -> Option<String>,
+    lookup_key: &dyn Fn(&str) -> Option<String>,
     depth: usize,
 ) -> Result<String, String> {
-    let value = |name: &str| match (name, key(name)) {
+    let resolve = |name: &str| match (name, lookup_key(name)) {
         _ if depth == 0 => Err("a path whose variables do not name each other".to_owned()),
-        (_, Some(value)) => expand_one(value.trim(), key, depth - 1),
+        (_, Some(value)) => expand_one(value.trim(), lookup_key, depth - 1),
         ("user.home", _) => {
             let home = std::env::home_dir().map(|home| home.display().to_string());
             home.ok_or_else(|| "a whole path: this user has no home folder".to_owned())
@@ -43,7 +48,7 @@ fn expand_one(
     };
     let (mut expanded, mut rest) = match path.trim_start().strip_prefix('~') {
         Some(rest) if rest.trim().is_empty() || rest.starts_with('/') => {
-            (value("user.home")?, rest)
+            (resolve("user.home")?, rest)
         }
         Some(_) => return Err("a whole path: only ~ alone stands for a home folder".to_owned()),
         None => (String::new(), path),
@@ -62,13 +67,14 @@ fn expand_one(
         expanded.push_str(&if name.is_empty() {
             "$".to_owned()
         } else {
-            value(name)?
+            resolve(name)?
         });
     }
     Ok(expanded + rest)
 }
 
-/// Whether a path of the list exists letter by letter. Releases up to 0.1.1 expanded nothing, and may have put a store there.
+/// Whether a path with `~` or `$` in the list exists under that literal name. Releases up to 0.1.1 expanded nothing,
+/// and may have put a store there.
 pub(super) fn exists_as_written(list: &str) -> bool {
     let paths = list.split(',').map(str::trim);
     paths
@@ -76,11 +82,15 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// The file of accounts, if it is not below the working directory: below RocketMQ's folder, or beside the configuration file.
-pub(super) fn accounts(rocketmq_home: Option<String>, file: Option<&Path>) -> Option<PathBuf> {
-    // A start creates an empty file here if there is none.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if neither
+/// exists, or if the default file under the working directory has entries.
+pub(super) fn find_acl_file(
+    rocketmq_home: Option<String>,
+    config_file: Option<&Path>,
+) -> Option<PathBuf> {
+    // Existence is not enough, because a server creates an empty default file at startup.
     let is_entry = |line: &[u8]| line.trim_ascii_start().starts_with(b"-");
-    if std::fs::read(ACCOUNTS).is_ok_and(|text| {
+    if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|text| {
         crate::user_text::decode(&text)
             .split(|byte| *byte == b'\n')
             .any(is_entry)
@@ -88,11 +98,11 @@ pub(super) fn accounts(rocketmq_home: Option<String>, file: Option<&Path>) -> Op
         return None;
     }
     let home = rocketmq_home.or_else(|| std::env::var("ROCKETMQ_HOME").ok());
-    let below_home = home.map(|home| Path::new(home.trim()).join(ACCOUNTS));
-    let beside = file.map(|file| file.with_file_name("plain_acl.yml"));
+    let below_home = home.map(|home| Path::new(home.trim()).join(DEFAULT_ACL_FILE));
+    let beside_config = config_file.map(|file| file.with_file_name("plain_acl.yml"));
     below_home
         .into_iter()
-        .chain(beside)
+        .chain(beside_config)
         .find(|path| path.is_file())
 }
 

@@ -1,19 +1,20 @@
-//! Keys of RocketMQ 4.9.8 and 5.5 that ask for durability, replication or authentication that mini-MQ provides in another way.
-//! A warning is not enough for them: the operator would rely on something that is not there.
+//! Rejects keys of RocketMQ 4.9.8 and 5.5 that request durability, replication or authentication which mini-MQ provides
+//! in another way, and misspellings of safety-critical keys. Other unknown keys only cause a warning, but with these
+//! the operator would rely on a guarantee that does not hold.
 
 use super::security;
 use crate::similar::most_similar;
 
-const ELECTIONS: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/operate/replicate.md)";
-const CHECKSUMS: &str = "only bodies have a checksum; checkCRCOnRecover=true checks it";
-const FILES: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a slave of this broker";
+const ELECTION_ADVICE: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/operate/replicate.md)";
+const CHECKSUM_ADVICE: &str = "only bodies have a checksum; checkCRCOnRecover=true checks it";
+const STORE_FORMAT_ADVICE: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a slave of this broker";
 
-/// Each key, the values with which it asks for nothing, and what to use instead.
-const REFUSED: &[(&str, &[&str], &str)] = &[
-    ("enableDLegerCommitLog", &["false"], ELECTIONS),
-    ("enableSlaveActingMaster", &["false"], ELECTIONS),
-    ("enableRemoteEscape", &["false"], ELECTIONS),
-    ("duplicationEnable", &["false"], ELECTIONS),
+/// Each row has a key, its harmless values, and advice on what to use instead.
+const UNSUPPORTED_KEYS: &[(&str, &[&str], &str)] = &[
+    ("enableDLegerCommitLog", &["false"], ELECTION_ADVICE),
+    ("enableSlaveActingMaster", &["false"], ELECTION_ADVICE),
+    ("enableRemoteEscape", &["false"], ELECTION_ADVICE),
+    ("duplicationEnable", &["false"], ELECTION_ADVICE),
     (
         "controllerAddr",
         &[],
@@ -24,10 +25,10 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
         &["false"],
         "every slave that keeps up is in sync; with brokerRole=SLAVE it is never elected",
     ),
-    ("enabledAppendPropCRC", &["false"], CHECKSUMS),
-    ("forceVerifyPropCRC", &["false"], CHECKSUMS),
-    ("storeType", &["default"], FILES),
-    ("configManagerVersion", &["v1"], FILES),
+    ("enabledAppendPropCRC", &["false"], CHECKSUM_ADVICE),
+    ("forceVerifyPropCRC", &["false"], CHECKSUM_ADVICE),
+    ("storeType", &["default"], STORE_FORMAT_ADVICE),
+    ("configManagerVersion", &["v1"], STORE_FORMAT_ADVICE),
     (
         "messageStorePlugIn",
         &[],
@@ -50,8 +51,8 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ),
 ];
 
-/// If one of these is misspelt, its default is the unsafe value.
-const GUARDS: &[&str] = &[
+/// Misspelling one of these keys would leave it at its default, which is the unsafe value.
+const SAFETY_CRITICAL_KEYS: &[&str] = &[
     "aclEnable",
     "authenticationEnabled",
     "authorizationEnabled",
@@ -63,32 +64,36 @@ const GUARDS: &[&str] = &[
     "tls.server.need.client.auth",
 ];
 
-/// What is expected in the place of a value that would have no effect. `None`: a warning is enough.
-pub(super) fn refusal(key: &str, value: &str) -> Option<String> {
+/// Decides whether an unknown or ignored key must stop the startup. Returns the text that follows "expected" in the
+/// error, or `None` if a warning is enough.
+pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
     // In `export aclEnable=true`, the key is `export`.
-    if let Some((inner, _)) = security::pair_in(value) {
+    if let Some((inner, _)) = security::first_security_setting(value) {
         return Some(format!("{inner} at the beginning of a line of its own"));
     }
-    let for_security = security::refusal(key, value).map(str::to_owned);
+    let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {
-        return for_security;
+        return security_reason;
     }
-    // Whoever sets a misspelt one to `true` asks for the same.
-    let like = most_similar(key, REFUSED.iter().map(|(name, ..)| *name));
-    let like = like
-        .filter(|like| like.len().abs_diff(key.len()) <= 1 && value.eq_ignore_ascii_case("true"));
-    if let Some((_, harmless, advice)) = REFUSED
+    // A misspelt unsupported key that is set to `true` is rejected too.
+    let similar_key = most_similar(key, UNSUPPORTED_KEYS.iter().map(|(name, ..)| *name));
+    let similar_key = similar_key.filter(|similar_key| {
+        similar_key.len().abs_diff(key.len()) <= 1 && value.eq_ignore_ascii_case("true")
+    });
+    if let Some((_, harmless, advice)) = UNSUPPORTED_KEYS
         .iter()
-        .find(|(name, ..)| *name == key || Some(*name) == like)
+        .find(|(name, ..)| *name == key || Some(*name) == similar_key)
     {
-        let is_harmless = harmless.iter().any(|one| one.eq_ignore_ascii_case(&value));
+        let is_harmless = harmless
+            .iter()
+            .any(|allowed| allowed.eq_ignore_ascii_case(&value));
         let expected = harmless.first().unwrap_or(&"no value");
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
-    // A key that is spelt right belongs to another role.
-    most_similar(key, GUARDS.iter().copied())
-        .filter(|meant| *meant != key && meant.len().abs_diff(key.len()) <= 1)
-        .map(|meant| format!("the key to be spelt {meant}"))
-        .or(for_security)
+    // A correctly spelt key is not a typo: it is meant for another kind of server.
+    most_similar(key, SAFETY_CRITICAL_KEYS.iter().copied())
+        .filter(|intended| *intended != key && intended.len().abs_diff(key.len()) <= 1)
+        .map(|intended| format!("the key to be spelt {intended}"))
+        .or(security_reason)
 }

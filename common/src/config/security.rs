@@ -1,8 +1,9 @@
-//! Settings that ask for access control or TLS in a way that this program does not read. It would run more open than its
-//! operator believes, so they stop the start. They are known by the words in their names, since no list has every spelling.
+//! Detects settings that request access control or TLS under a key that this program does not read. They stop the
+//! startup, because the server would be less secure than its operator believes. Detection goes by the words in the
+//! key's name, since no list has every spelling.
 
-/// Stands for a secret.
-pub(super) const HIDDEN: &str = "******";
+/// Printed instead of a secret.
+pub(super) const SECRET_MASK: &str = "******";
 
 const ACCESS_WORDS: &[&str] = &[
     "acl",
@@ -33,7 +34,7 @@ const TLS_WORDS: &[&str] = &[
     "truststore",
     "insecure",
 ];
-/// What stands before or after such a word in a name that is written without breaks, as in `ENABLEACL`.
+/// Prefixes and suffixes that may be joined to a security word without a separator, as in `ENABLEACL`.
 const AFFIXES: &[&str] = &[
     "enable",
     "enabled",
@@ -46,7 +47,7 @@ const AFFIXES: &[&str] = &[
     "certpath",
     "keypath",
 ];
-/// With one of these in its name, a key asks for security by being false.
+/// A key with one of these words in its name requests security when it is false.
 const NEGATIONS: &[&str] = &[
     "test",
     "disable",
@@ -56,17 +57,17 @@ const NEGATIONS: &[&str] = &[
     "anonymous",
     "insecure",
 ];
-/// With one of these it only tunes something.
-const TUNING: &[&str] = &["cache", "interval"];
+/// A key with one of these words in its name only tunes a feature, and is not rejected.
+const TUNING_WORDS: &[&str] = &["cache", "interval"];
 
 const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter servers check clients with aclEnable=true, or with \
     authenticationEnabled=true and authorizationEnabled=true; name servers with aclEnable=true. A proxy leaves the check to the brokers";
 const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath and \
     tls.server.keyPath, and towards other servers by tls.enable=true";
 
-/// What is expected in the place of a setting that has no effect. `None` if it asks for no security.
-pub(super) fn refusal(key: &str, value: &str) -> Option<&'static str> {
-    let words = words_of(key.strip_prefix("-D").unwrap_or(key));
+/// If this unrecognized setting requests security, returns the text that follows "expected" in the error.
+pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
+    let words = split_words(key.strip_prefix("-D").unwrap_or(key));
     let has = |list: &[&str]| words.iter().any(|word| list.contains(&word.as_str()));
     let is_about = |list: &[&str]| {
         has(list)
@@ -82,33 +83,33 @@ pub(super) fn refusal(key: &str, value: &str) -> Option<&'static str> {
     } else {
         return None;
     };
-    let asks = match value.trim().to_ascii_lowercase().as_str() {
-        // One word alone is the heading of a section in another format.
+    let requests_security = match value.trim().to_ascii_lowercase().as_str() {
+        // A single word without a value is a section heading of another file format, such as YAML's `tls:`.
         "" => words.len() == 1,
         "false" | "disabled" | "none" | "off" => has(NEGATIONS),
         "true" => !has(NEGATIONS),
         _ => true,
     };
-    (asks && !has(TUNING)).then_some(advice)
+    (requests_security && !has(TUNING_WORDS)).then_some(advice)
 }
 
-/// The first `key=value` among the words of a text that asks for security.
-pub(super) fn pair_in(text: &str) -> Option<(&str, &str)> {
-    pairs_in(text).next()
+/// The first `key=value` in `text` that requests security.
+pub(super) fn first_security_setting(text: &str) -> Option<(&str, &str)> {
+    security_settings(text).next()
 }
 
-/// Each `key=value` and `-Dkey=value` among the words of a text that asks for security.
-pub(super) fn pairs_in(text: &str) -> impl Iterator<Item = (&str, &str)> {
+/// All whitespace-separated `key=value` and `-Dkey=value` pairs in `text` that request security.
+pub(super) fn security_settings(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.split_whitespace()
         .filter_map(|word| {
             word.trim_matches(['"', '\''])
                 .trim_start_matches("-D")
                 .split_once('=')
         })
-        .filter(|(key, value)| refusal(key, value).is_some())
+        .filter(|(key, value)| rejection_reason(key, value).is_some())
 }
 
-/// Whether the value of a key or field that nothing declares may be a secret.
+/// Whether the name of an undeclared key or field suggests that its value is a secret.
 pub(crate) fn looks_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     [
@@ -125,15 +126,16 @@ pub(crate) fn looks_secret(name: &str) -> bool {
     .any(|word| name.contains(word))
 }
 
-/// The value of a key that nothing declares, as errors and listings show it.
-pub(super) fn without_secret(key: &str, value: &str) -> String {
+/// The value of an undeclared key for errors and listings: masked if it may be a secret.
+pub(super) fn mask_if_secret(key: &str, value: &str) -> String {
     if !value.is_empty() && (looks_secret(key) || looks_secret(value)) {
-        HIDDEN.to_owned()
+        SECRET_MASK.to_owned()
     } else {
         value.to_owned()
     }
 }
 
+/// The forms of `word` with one of `AFFIXES` removed.
 fn stems(word: &str) -> impl Iterator<Item = &str> {
     AFFIXES.iter().filter_map(|affix| {
         word.strip_prefix(affix)
@@ -142,7 +144,7 @@ fn stems(word: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The words of `enableACLCheck`, `tls.server.mode` or `ACL_ENABLE`, in lower case.
-fn words_of(name: &str) -> Vec<String> {
+fn split_words(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     let mut previous = ' ';
     let mut letters = name.chars().peekable();
@@ -168,10 +170,10 @@ mod tests {
             tlsMode=enforcing TLSMODE=enforcing useTLS=true sslEnabled=true tlsCertPath=/a tlsTestModeEnable=false \
             -Dtls.enable=true \"authenticationEnabled\"=true, allowAnonymous=false enableAccessControl=true security.protocol=SSL";
         for pair in asking.split_whitespace() {
-            assert!(pair_in(pair).is_some(), "{pair}");
+            assert!(first_security_setting(pair).is_some(), "{pair}");
         }
         let harmless = "enableAcl=false tlsMode=disabled tlsCertPath= tlsTestModeEnable=true aclCacheMaxNum=1000 author=me \
             tlsCertWatchIntervalMs=5 filterDataCleanTimeSpan=1 grpcBossLoopNum=1 oracle=true accessKey=a accessMessageInMemoryHotRatio=26";
-        assert_eq!(pair_in(harmless), None);
+        assert_eq!(first_security_setting(harmless), None);
     }
 }

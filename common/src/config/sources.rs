@@ -1,4 +1,5 @@
-//! The sources of configuration at start, and their order.
+//! Collects a server's configuration values at startup. In order of increasing precedence, they come from the
+//! properties file, values supplied by the program, environment variables, and the command line.
 
 use std::cell::LazyCell;
 use std::path::{Path, PathBuf};
@@ -14,11 +15,11 @@ pub struct Sources {
     values: Vec<(String, String, Origin)>,
     environment: Vec<(String, String)>,
     command_line: Vec<(String, String)>,
-    words: Vec<String>,
+    stray_arguments: Vec<String>,
 }
 
 impl Sources {
-    /// The file of `-c`.
+    /// Sets the properties file (option `-c`).
     #[must_use]
     pub fn with_file(mut self, path: Option<PathBuf>) -> Self {
         self.file = path;
@@ -48,7 +49,9 @@ impl Sources {
     pub fn with_variables(mut self, all: impl IntoIterator<Item = (String, String)>) -> Self {
         self.environment = all
             .into_iter()
-            .filter(|(name, _)| name.starts_with(PREFIX) || JAVA_OPTIONS.contains(&name.as_str()))
+            .filter(|(name, _)| {
+                name.starts_with(ENV_PREFIX) || JAVA_OPTIONS.contains(&name.as_str())
+            })
             .collect();
         self
     }
@@ -70,47 +73,49 @@ impl Sources {
         self.command_line.push((key.to_owned(), value.to_owned()));
     }
 
-    /// Adds words that belong to no option. They only cause a warning.
+    /// Adds command-line arguments that belong to no option. They set nothing, and cause a warning.
     #[must_use]
     #[doc(hidden)]
-    pub fn with_surplus_words(mut self, words: &[String]) -> Self {
-        self.words = words.to_vec();
+    pub fn with_surplus_words(mut self, stray_arguments: &[String]) -> Self {
+        self.stray_arguments = stray_arguments.to_vec();
         self
     }
 
-    /// The file of `-c`, if there is one.
+    /// The properties file (option `-c`), if there is one.
     #[must_use]
     pub fn file(&self) -> Option<&Path> {
         self.file.as_deref()
     }
 
-    /// Words and variables that ask for security and set no key. `value_of` returns the value that counts for a key.
-    pub(super) fn unread_security<T: Section>(
+    /// Reports stray arguments and environment variables that request security but set no key. `value_of` returns the
+    /// effective value of a key.
+    pub(super) fn ignored_security_settings<T: Section>(
         &self,
         value_of: &dyn Fn(&str) -> Option<String>,
     ) -> Vec<Problem> {
         let problem = |origin, key: &str, value: &str, expected| Problem {
             origin,
             key: key.to_owned(),
-            value: security::without_secret(key, value),
+            value: security::mask_if_secret(key, value),
             expected,
         };
-        let known = variables_of::<T>();
+        let known = known_variables::<T>();
         let mut problems = Vec::new();
         let mut pairs = Vec::new();
-        for word in &self.words {
-            pairs.extend(security::pairs_in(word).map(|pair| (Origin::CommandLine, pair)));
+        for word in &self.stray_arguments {
+            pairs.extend(security::security_settings(word).map(|pair| (Origin::CommandLine, pair)));
         }
         for (name, value) in &self.environment {
             let origin = || Origin::Environment(name.clone());
             if JAVA_OPTIONS.contains(&name.as_str()) {
-                let of_tls = security::pairs_in(value).filter(|(key, _)| key.starts_with("tls."));
-                pairs.extend(of_tls.map(|pair| (origin(), pair)));
+                let tls_settings =
+                    security::security_settings(value).filter(|(key, _)| key.starts_with("tls."));
+                pairs.extend(tls_settings.map(|pair| (origin(), pair)));
             } else if !known.contains(name)
-                && SWITCHED_ON
+                && ENABLING_VALUES
                     .iter()
                     .any(|on| on.eq_ignore_ascii_case(value.trim()))
-                && let Some(expected) = security::refusal(name, value)
+                && let Some(expected) = security::rejection_reason(name, value)
             {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
             }
@@ -128,13 +133,13 @@ impl Sources {
         problems
     }
 
-    /// Names the variables that come close to a key. The rule is stricter than for keys in files, because a variable may be meant
-    /// for another role or program.
+    /// Warns of environment variables whose name nearly matches a key. The match must be closer than for keys in files,
+    /// because a variable may be meant for another server or program.
     fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
-        let letters = |name: &str| name.trim_start_matches(PREFIX).replace('_', "");
-        let known = LazyCell::new(variables_of::<T>);
+        let letters = |name: &str| name.trim_start_matches(ENV_PREFIX).replace('_', "");
+        let known = LazyCell::new(known_variables::<T>);
         let is_misspelt = |name: &&String| {
-            name.starts_with(PREFIX)
+            name.starts_with(ENV_PREFIX)
                 && !known.contains(name)
                 && !CLIENT_VARIABLES.contains(&name.as_str())
                 && known
@@ -144,14 +149,15 @@ impl Sources {
         let names = self.environment.iter().map(|(name, _)| name);
         let warning = |name: &String| Warning::Literal {
             origin: Origin::Environment(name.clone()),
-            key: name.trim_start_matches(PREFIX).to_owned(),
+            key: name.trim_start_matches(ENV_PREFIX).to_owned(),
             reason: "it has no effect, because no key is spelt so: write the key in upper case, without _ between its words",
         };
         names.filter(is_misspelt).map(warning).collect()
     }
 
-    /// Names each `-D` option for Java. Obeying `user.home` would move the store of a server that has run without it.
-    fn unread_java_properties(&self) -> Vec<Warning> {
+    /// Warns of each `-D` option for Java, since none has an effect. Even `user.home` is ignored: applying it would
+    /// move the store of an existing server.
+    fn java_property_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (variable, options) in &self.environment {
             if !JAVA_OPTIONS.contains(&variable.as_str()) {
@@ -173,13 +179,13 @@ impl Sources {
     }
 
     /// All values that were set. Later ones override earlier ones.
-    pub(super) fn given<T: Section>(
+    pub(super) fn read_settings<T: Section>(
         &self,
         warnings: &mut Vec<Warning>,
-    ) -> Result<Vec<Given>, ConfigError> {
-        let mut given = Vec::new();
-        warnings.extend(self.words.iter().cloned().map(Warning::Word));
-        warnings.extend(self.unread_java_properties());
+    ) -> Result<Vec<RawSetting>, ConfigError> {
+        let mut settings = Vec::new();
+        warnings.extend(self.stray_arguments.iter().cloned().map(Warning::Word));
+        warnings.extend(self.java_property_warnings());
         warnings.extend(self.misspelt_variables::<T>());
         if let Some(path) = &self.file {
             let bytes = std::fs::read(path).map_err(|source| ConfigError::Unreadable {
@@ -195,7 +201,7 @@ impl Sources {
             for entry in file.entries() {
                 let origin = Origin::File(path.clone(), entry.line);
                 if entry.key.starts_with('{') {
-                    return Err(json_file(origin));
+                    return Err(json_file_error(origin));
                 }
                 if !seen.insert(entry.key.to_owned()) {
                     warnings.push(Warning::Repeated {
@@ -203,18 +209,18 @@ impl Sources {
                         key: entry.key.into(),
                     });
                 }
-                given.push(Given {
+                settings.push(RawSetting {
                     key: entry.key.into(),
                     value: entry.value.into(),
                     origin,
                 });
             }
         }
-        given.extend(
+        settings.extend(
             self.values
                 .iter()
                 .cloned()
-                .map(|(key, value, origin)| Given { key, value, origin }),
+                .map(|(key, value, origin)| RawSetting { key, value, origin }),
         );
         T::keys(&mut |key: &'static Key| {
             for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
@@ -223,7 +229,7 @@ impl Sources {
                     self.environment.iter().find(|(name, _)| *name == variable)
                 {
                     let origin = Origin::Environment(variable);
-                    given.push(Given {
+                    settings.push(RawSetting {
                         key: key.name.into(),
                         value: value.clone(),
                         origin,
@@ -231,18 +237,18 @@ impl Sources {
                 }
             }
         });
-        given.extend(self.command_line.iter().map(|(key, value)| Given {
+        settings.extend(self.command_line.iter().map(|(key, value)| RawSetting {
             key: key.clone(),
             value: value.clone(),
             origin: Origin::CommandLine,
         }));
-        Ok(given)
+        Ok(settings)
     }
 }
 
-/// One given value.
+/// One `key=value` from a configuration source.
 #[derive(Clone)]
-pub struct Given {
+pub struct RawSetting {
     /// The key, as its source spells it.
     pub key: String,
     /// The value, not yet parsed.
@@ -251,16 +257,16 @@ pub struct Given {
     pub origin: Origin,
 }
 
-const PREFIX: &str = "MINIMQ_";
+const ENV_PREFIX: &str = "MINIMQ_";
 /// RocketMQ's scripts take the `tls.` keys from these variables.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
-/// Only a variable with such a value is taken for a setting. Others belong to another program, or come from Kubernetes, which
-/// sets `MINIMQ_SERVICE_PORT_TLS` for a service `minimq`.
-const SWITCHED_ON: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
+/// An unknown variable is checked as a security setting only if it has one of these values. Others belong to another
+/// program, or come from Kubernetes, which sets `MINIMQ_SERVICE_PORT_TLS` for a service `minimq`.
+const ENABLING_VALUES: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
 /// These resemble keys, but are read by `mqadmin`.
 const CLIENT_VARIABLES: [&str; 2] = ["MINIMQ_ACCESS_KEY", "MINIMQ_SECRET_KEY"];
 
-fn variables_of<T: Section>() -> Vec<String> {
+fn known_variables<T: Section>() -> Vec<String> {
     let mut variables = Vec::new();
     T::keys(&mut |key| {
         let names = key.aliases.iter().chain([&key.name]);
@@ -279,8 +285,8 @@ fn advice_on_java_property(property: &str) -> &'static str {
     }
 }
 
-/// Read as properties, such a file would set nothing of what it asks for.
-fn json_file(origin: Origin) -> ConfigError {
+/// The error for a configuration file in JSON. Parsed as properties, it would silently set nothing.
+fn json_file_error(origin: Origin) -> ConfigError {
     ConfigError::Values(vec![Problem {
         origin,
         key: "format".to_owned(),
@@ -300,5 +306,5 @@ pub fn environment_name(key: &str) -> String {
             '_'
         }
     });
-    PREFIX.chars().chain(upper).collect()
+    ENV_PREFIX.chars().chain(upper).collect()
 }

@@ -1,9 +1,9 @@
-//! The types of keys, and how they are read and written.
+//! The value types of configuration keys, and how each is parsed from text and formatted as text.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// When a value is read. A value that is not understood is an error at both times.
+/// Whether a value is parsed at startup or in a run-time update. An invalid value is an error in both cases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// At start.
@@ -12,15 +12,15 @@ pub enum Reading {
     RunTime,
 }
 
-/// A type of a key.
+/// A type that a configuration key can have.
 pub trait Value: Sized {
-    /// What it accepts, as in "a number".
+    /// Describes the accepted values for error messages, as in "a number".
     const EXPECTED: &'static str;
 
-    /// Reads a text. Ignores blanks around it.
+    /// Parses `text`, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// What would be right, usually [`Value::EXPECTED`].
+    /// A description of the expected value, usually [`Value::EXPECTED`].
     fn parse(text: &str, reading: Reading) -> Result<Self, String>;
 
     /// The text that [`Value::parse`] reads as this value; `None` if nothing is set.
