@@ -1,20 +1,21 @@
-//! The value of `--advertise` and `remotingAccessAddr`.
+//! The public address of a proxy's gateway, set by `--advertise` or the key `remotingAccessAddr`. The gateway relays
+//! RocketMQ's classic remoting protocol to the brokers, and puts this address into the topic routes that it returns.
 
 use std::net::SocketAddr;
 
 use crate::config::{Reading, Value};
 
-/// The `HOST:PORT` at which classic clients reach a gateway.
+/// The `HOST:PORT` at which remoting clients reach a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessAddress(String);
 
 impl AccessAddress {
-    /// As routes name it.
+    /// The whole `HOST:PORT`, as it appears in topic routes.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// As a certificate names it.
+    /// The host without port and IPv6 brackets, as it appears in a TLS certificate.
     pub fn host(&self) -> &str {
         let (host, _port) = self.0.rsplit_once(':').unwrap_or_default();
         host.trim_matches(['[', ']'])

@@ -2,7 +2,8 @@
 //! is written and synced as `NAME.tmp`, the old file becomes `NAME.bak`, then a rename puts the new file in place.
 //! `NAME` exists at every moment, and readers fall back to `NAME.bak`.
 //!
-//! Containers mount configuration files singly. Such a file cannot be replaced, and is written in place.
+//! A file that is bind-mounted by itself, as configuration files in containers are, cannot be renamed over. It is
+//! overwritten in place.
 
 use std::collections::hash_map::DefaultHasher;
 use std::ffi::OsString;
@@ -30,7 +31,7 @@ pub enum AtomicFileError {
         /// The system's error.
         source: io::Error,
     },
-    /// Neither the file nor its backup can be understood.
+    /// Neither the file nor its backup can be parsed.
     #[error(
         "{} cannot be read ({main}), and its backup {} neither ({backup}); repair one of them, or move both away to start empty",
         path.display(), backup_path(path).display()
@@ -98,7 +99,7 @@ pub fn read_with_fallback<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<Option<Read<V>>, AtomicFileError> {
-    let (read, broken) = find(path, parse)?;
+    let (read, broken) = read_main_or_backup(path, parse)?;
     if broken {
         rename(path, &with_suffix(path, ".broken"))?;
     }
@@ -113,17 +114,17 @@ pub fn check<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<(), AtomicFileError> {
-    find(path, parse).map(drop)
+    read_main_or_backup(path, parse).map(drop)
 }
 
 /// Returns the content, and whether `path` must be moved away because only its backup can be parsed.
-fn find<V, E: fmt::Display>(
+fn read_main_or_backup<V, E: fmt::Display>(
     path: &Path,
     mut parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<(Option<Read<V>>, bool), AtomicFileError> {
     // People edit these files with programs that may save them in UTF-16 or with a byte order mark.
     let mut parse = |content: &[u8]| parse(&user_text::decode(content));
-    let main = match read_if_any(path)? {
+    let main = match read_if_not_empty(path)? {
         Some(content) => match parse(&content) {
             Ok(value) => {
                 let origin = Origin::Main;
@@ -134,7 +135,7 @@ fn find<V, E: fmt::Display>(
         None => None,
     };
     let backup = backup_path(path);
-    match (read_if_any(&backup)?, main) {
+    match (read_if_not_empty(&backup)?, main) {
         (None, None) => Ok((None, false)),
         (None, Some(main)) => Err(AtomicFileError::Damaged {
             path: path.into(),
@@ -170,7 +171,7 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
     crate::private_folder::create_private_folder(folder)
         .map_err(io_error("create the folder", folder))?;
 
-    let _one_writer = lock_of(&target).lock();
+    let _write_guard = lock_of(&target).lock();
     let old = match fs::metadata(&target) {
         Ok(meta) => Some(meta),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -203,7 +204,8 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
         .map_err(io_error("sync the folder", folder))
 }
 
-/// The file is never empty: an empty file of accounts or settings would be valid.
+/// Overwrites the file, and only then truncates it, so that it is never empty. An empty ACL or configuration file would
+/// be accepted as valid.
 fn write_in_place(path: &Path, content: &[u8]) -> Result<(), AtomicFileError> {
     let written = OpenOptions::new()
         .write(true)
@@ -243,25 +245,25 @@ fn write_temporary(
     file.sync_all().map_err(io_error("sync", path))
 }
 
-/// Makes the content of `target` also that of `NAME.bak`. `target` exists all the time.
+/// Atomically makes `NAME.bak` a hard link to `target`, or a copy of it. `target` is not moved.
 fn keep_backup(target: &Path) -> Result<(), AtomicFileError> {
     let backup = backup_path(target);
-    let step = with_suffix(&backup, ".tmp");
-    let _ = fs::remove_file(&step);
-    if fs::hard_link(target, &step).is_err() {
+    let staging = with_suffix(&backup, ".tmp");
+    let _ = fs::remove_file(&staging);
+    if fs::hard_link(target, &staging).is_err() {
         // The file system has no hard links.
-        fs::copy(target, &step).map_err(io_error("copy to", &step))?;
-        File::open(&step)
+        fs::copy(target, &staging).map_err(io_error("copy to", &staging))?;
+        File::open(&staging)
             .and_then(|file| file.sync_all())
-            .map_err(io_error("sync", &step))?;
+            .map_err(io_error("sync", &staging))?;
     }
-    rename(&step, &backup)?;
+    rename(&staging, &backup)?;
     // If both names are already links to the same file, renaming does nothing and the first name stays.
-    let _ = fs::remove_file(&step);
+    let _ = fs::remove_file(&staging);
     Ok(())
 }
 
-fn read_if_any(path: &Path) -> Result<Option<Vec<u8>>, AtomicFileError> {
+fn read_if_not_empty(path: &Path) -> Result<Option<Vec<u8>>, AtomicFileError> {
     match fs::read(path) {
         Ok(content) if content.is_empty() => Ok(None),
         Ok(content) => Ok(Some(content)),

@@ -1,22 +1,23 @@
-//! Counts the bytes that many owners hold, so that a limit can be put on their sum.
+//! Memory accounting: a shared count of the bytes that many owners hold, so that their total can be limited. Each owner
+//! holds a `Charge`, which releases its bytes when it is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The sum of its charges. Clones share it.
+/// The total bytes of all live charges. Clones share the same counter.
 #[derive(Clone, Debug, Default)]
 pub struct ByteCount(Arc<Counters>);
 
 #[derive(Debug, Default)]
 struct Counters {
-    now: AtomicUsize,
+    total: AtomicUsize,
     peak: AtomicUsize,
 }
 
 impl ByteCount {
-    /// The sum now.
+    /// The current total.
     pub fn get(&self) -> usize {
-        self.0.now.load(Ordering::Relaxed)
+        self.0.total.load(Ordering::Relaxed)
     }
 
     /// The highest sum since the last call.
@@ -24,7 +25,7 @@ impl ByteCount {
         self.0.peak.swap(self.get(), Ordering::Relaxed)
     }
 
-    /// Counts bytes, whatever the sum is.
+    /// Adds `bytes` to the total without checking any limit.
     pub fn charge(&self, bytes: usize) -> Charge {
         let mut charge = Charge {
             count: self.clone(),
@@ -35,7 +36,7 @@ impl ByteCount {
     }
 }
 
-/// Bytes that count until this is dropped.
+/// A guard for bytes that are included in a `ByteCount` until the guard is dropped.
 #[derive(Debug)]
 pub struct Charge {
     count: ByteCount,
@@ -43,16 +44,16 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Its own part of the sum.
+    /// The bytes that this charge holds.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Counts more bytes, unless the sum would be over the limit. Returns whether it did.
+    /// Grows this charge by `bytes`, unless the total would exceed `limit`. Returns whether the charge grew.
     pub fn try_add(&mut self, bytes: usize, limit: u64) -> bool {
-        let Counters { now, peak } = &*self.count.0;
+        let Counters { total, peak } = &*self.count.0;
         let add = |sum: usize| sum.checked_add(bytes).filter(|sum| *sum as u64 <= limit);
-        let Ok(before) = now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
+        let Ok(before) = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
             return false;
         };
         self.bytes += bytes;
@@ -65,7 +66,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.count.0.now.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.count.0.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

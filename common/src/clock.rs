@@ -19,7 +19,7 @@ enum Source {
 #[derive(Debug, Clone)]
 pub struct ManualTime {
     now_ms: Arc<AtomicI64>,
-    /// The sum of all steps.
+    /// The sum of all jumps made by `step_ms`, which the monotonic clock does not follow.
     stepped_ms: Arc<Mutex<i64>>,
 }
 
@@ -71,7 +71,8 @@ impl Clock {
         }
     }
 
-    /// The number that a manual clock reads, so that another kind of clock can follow it.
+    /// The shared millisecond counter of a manual clock, so that another clock type can follow it. `None` for the
+    /// system clock.
     #[doc(hidden)]
     #[must_use]
     pub fn manual_ms(&self) -> Option<Arc<AtomicI64>> {
@@ -102,7 +103,7 @@ impl ManualTime {
         self.now_ms.store(now_ms, Ordering::SeqCst);
     }
 
-    /// Moves the clock although no time passes, as a wrong time server does.
+    /// Makes the wall clock jump while the monotonic clock stands still, as a faulty time server would.
     #[doc(hidden)]
     pub fn step_ms(&self, by_ms: i64) {
         let mut stepped_ms = self

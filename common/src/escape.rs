@@ -1,24 +1,28 @@
-//! Keeps users' text from steering a terminal, or from posing as a line of our own.
+//! Escapes untrusted text for logs and terminal output, so that it cannot inject terminal control sequences or forge a
+//! line.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Control characters but the tab, Unicode's line breaks, and what changes the direction of the text that follows.
-fn is_obeyed(character: char) -> bool {
+/// True for control characters other than tab, Unicode line separators, and bidirectional text controls.
+fn needs_escape(character: char) -> bool {
     character.is_control() && character != '\t'
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// The text as one line in which a terminal obeys nothing. The escapes are those of JSON, so a line of JSON keeps its meaning.
+/// Returns the text as one line without terminal control characters. Uses JSON escapes, so a line of JSON keeps its
+/// meaning.
 #[must_use]
 pub fn escape_line(text: &str) -> Cow<'_, str> {
-    escape(text, is_obeyed)
+    escape(text, needs_escape)
 }
 
 /// As [`escape_line`], but line feeds stay.
 #[must_use]
 pub fn escape_lines(text: &str) -> Cow<'_, str> {
-    escape(text, |character| character != '\n' && is_obeyed(character))
+    escape(text, |character| {
+        character != '\n' && needs_escape(character)
+    })
 }
 
 fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {

@@ -1,4 +1,5 @@
-//! The keys and options of a proxy that a broker knows too, for the proxy that may run inside it.
+//! Configuration keys and command-line options of the gRPC proxy. They are in this shared crate because a broker can
+//! run an embedded proxy, and accepts them too.
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -44,7 +45,7 @@ crate::config! {
 pub struct Networks(Vec<Network>);
 
 impl Networks {
-    /// Whether one of them has this address.
+    /// Whether any network in the list contains this address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(address))
     }
@@ -88,7 +89,8 @@ pub struct ProxyOptions {
     pub mode: Option<ProxyMode>,
 }
 
-/// Writes out RocketMQ's options of two letters, each with its value as the next word. `-pc` would be read as `-p -c`.
+/// Rewrites RocketMQ's two-letter options (`-pc`, `-pm`, `-bc`) as long options, each with its value as a separate
+/// argument. clap would parse `-pc` as `-p -c`.
 pub fn with_long_options(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words = Vec::new();
     for argument in arguments {

@@ -1,5 +1,5 @@
-//! A small HTTP/1.1 server for a role's own pages. Each connection carries one request. Every part of a request has a
-//! size limit; the caller sets a time limit.
+//! A small HTTP/1.1 server for built-in pages such as metrics and health checks. Each connection carries one request.
+//! Every part of a request has a size limit; the caller sets a time limit.
 
 use std::io;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 /// How much of a refused request is still read. Browsers show the answer only after they have sent everything.
-const MAX_UNREAD: u64 = 64 << 20;
+const MAX_DRAINED_BYTES: u64 = 64 << 20;
 /// Time for a TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +36,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Whether the request only reads.
+    /// Whether the method is read-only: `GET` or `HEAD`.
     #[must_use]
     pub fn reads(&self) -> bool {
         matches!(self.method.as_str(), "GET" | "HEAD")
@@ -44,8 +44,11 @@ impl Request {
 
     /// The values of a header.
     pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
-        let same = move |(known, _): &&(String, String)| known.eq_ignore_ascii_case(name);
-        self.headers.iter().filter(same).map(|(_, value)| &**value)
+        let has_name = move |(known, _): &&(String, String)| known.eq_ignore_ascii_case(name);
+        self.headers
+            .iter()
+            .filter(has_name)
+            .map(|(_, value)| &**value)
     }
 
     /// Adds a header.
@@ -55,7 +58,7 @@ impl Request {
         self
     }
 
-    fn of(head: &httparse::Request<'_, '_>) -> Self {
+    fn from_head(head: &httparse::Request<'_, '_>) -> Self {
         let target = head.path.unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let text = |header: &httparse::Header<'_>| {
@@ -71,8 +74,9 @@ impl Request {
         }
     }
 
-    /// Length of the body; `None` if the request does not state it.
-    fn length(&self) -> Option<usize> {
+    /// The length of the body, 0 without a `Content-Length`. `None` for a chunked body, or an invalid or repeated
+    /// length.
+    fn body_length(&self) -> Option<usize> {
         if self.headers("Transfer-Encoding").next().is_some() {
             return None;
         }
@@ -84,7 +88,7 @@ impl Request {
     }
 }
 
-/// An answer.
+/// An HTTP response with a text body.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// `200 OK`, …
@@ -97,10 +101,10 @@ pub struct Response {
 
 impl Response {
     /// An answer with this `Content-Type`.
-    pub fn new(status: &'static str, kind: &'static str, body: impl Into<String>) -> Self {
+    pub fn new(status: &'static str, content_type: &'static str, body: impl Into<String>) -> Self {
         Self {
             status,
-            headers: vec![("Content-Type", kind)],
+            headers: vec![("Content-Type", content_type)],
             body: body.into(),
         }
     }
@@ -111,7 +115,7 @@ impl Response {
     }
 }
 
-/// An answer whose body need not be text.
+/// An HTTP response whose body may be a binary file.
 #[derive(Debug, Clone)]
 pub struct Reply {
     head: Response,
@@ -143,7 +147,8 @@ impl From<Response> for Reply {
     }
 }
 
-/// Takes the connections of one port.
+/// Serves the connections of one port: does the TLS handshake, and limits the connections that have not sent a request
+/// yet.
 #[derive(Default)]
 pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
@@ -151,7 +156,8 @@ pub struct HttpAcceptor {
 }
 
 impl HttpAcceptor {
-    /// The pages are served with TLS if the role enforces it. Probes and browsers have no certificates, so none is asked for.
+    /// Uses TLS only if the mode is `enforcing`. Client certificates are not requested, because health probes and
+    /// browsers have none.
     ///
     /// # Errors
     /// The certificate cannot be used.
@@ -172,7 +178,7 @@ impl HttpAcceptor {
     /// As [`HttpAcceptor::new`], with a function that returns the value of a `tls.` key.
     ///
     /// # Errors
-    /// As there.
+    /// The certificate cannot be used.
     pub fn of_keys(value: impl Fn(&str) -> Option<String>) -> Result<Self, TlsError> {
         Self::new(ServerTls::from_keys(value))
     }
@@ -212,7 +218,7 @@ impl HttpAcceptor {
         let evicted = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
-                Some(tls) => tls.accept(stream, HANDSHAKE).await?,
+                Some(tls) => tls.accept(stream, HANDSHAKE_TIMEOUT).await?,
                 None => Stream::Plain(stream),
             };
             exchange_on(stream, eviction, max_body, answer).await
@@ -256,11 +262,11 @@ async fn exchange_on<F>(
 where
     F: Future<Output: Into<Reply>>,
 {
-    let read = match read(&mut stream, max_body).await? {
+    let read = match read_request(&mut stream, max_body).await? {
         None => return Ok(()),
         Some(read) => read,
     };
-    let _stranger = read.is_err().then_some(eviction);
+    let _evictable_while_draining = read.is_err().then_some(eviction);
     let is_refused = read.is_err();
     let with_body = read.as_ref().is_ok_and(|request| request.method != "HEAD") || is_refused;
     let reply: Reply = match read {
@@ -286,14 +292,14 @@ where
     }
     stream.shutdown().await?;
     if is_refused {
-        tokio::io::copy(&mut stream.take(MAX_UNREAD), &mut tokio::io::sink()).await?;
+        tokio::io::copy(&mut stream.take(MAX_DRAINED_BYTES), &mut tokio::io::sink()).await?;
     }
     Ok(())
 }
 
 /// Reads a complete request. The inner `Err` is the answer to a wrong one. `None`: the client closed the connection
 /// first.
-async fn read(
+async fn read_request(
     stream: &mut Stream,
     max_body: usize,
 ) -> io::Result<Option<Result<Request, Response>>> {
@@ -302,7 +308,7 @@ async fn read(
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
         match parsed.parse(&bytes) {
-            Ok(httparse::Status::Complete(head)) => break (Request::of(&parsed), head),
+            Ok(httparse::Status::Complete(head)) => break (Request::from_head(&parsed), head),
             Ok(httparse::Status::Partial) if bytes.len() < MAX_HEAD => {}
             Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
                 let text = format!("at most {MAX_HEAD} bytes and {MAX_HEADERS} headers are read\n");
@@ -318,7 +324,7 @@ async fn read(
             return Ok(None);
         }
     };
-    let Some(length) = request.length() else {
+    let Some(length) = request.body_length() else {
         let text = "say with one Content-Length how long the body is\n";
         return Ok(Some(Err(Response::text("411 Length Required", text))));
     };

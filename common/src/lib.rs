@@ -1,18 +1,18 @@
-//! What all roles of mini-MQ share.
+//! Code shared by all server roles of mini-MQ (broker, name server, proxy and filter server).
 //!
 //! * [`mod@config`]: configuration from files, environment and command line, with changes at run time
-//! * `user_text`: text files in the encodings that people use
+//! * `user_text`: decodes hand-edited text files in UTF-8 or UTF-16
 //! * `properties_file`: Java's `.properties` format; keeps comments and order
 //! * `atomic_file`: state files that survive a power cut, each with a `.bak` of its old content
 //! * `acl`: access control by `plain_acl.yml`
 //! * `program`: options, start and end of a server program
-//! * `system`: the calls that only Linux has, and what other systems do in their place
-//! * `grpc`: the keys of a proxy that a broker has too
+//! * `system`: Linux-only system calls, with portable fallbacks
+//! * `grpc`: configuration keys of the proxy, which a broker can embed
 //! * `clock`, `shutdown`, `logging`, `limits`, `memory`, `names`, `ready`, `temporary`
 //! * `http` (a feature): a small HTTP server
 //! * `monitoring` (a feature): metrics and health over HTTP
 //!
-//! No module knows the request handlers or tables of a role.
+//! No module here depends on the request handlers or the state of a particular server.
 
 #![forbid(unsafe_code)]
 

@@ -4,7 +4,7 @@ use std::io;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// macOS reports no hard limit, but refuses to go without one. It allows so many files.
+/// The fallback limit for macOS, which reports an unlimited hard limit but refuses an unlimited soft limit.
 const OPEN_MAX: u64 = 10_240;
 
 /// Limits of open files before and after [`raise_open_files`]. `None` means unlimited.

@@ -1,5 +1,5 @@
-//! Log output with `tracing`: text or JSON, to standard error or to rolling files. A thread of its own writes the
-//! lines. If they come too fast for it, it drops and counts them, so that requests never wait.
+//! Log output with `tracing`: text or JSON, to standard error or to rolling files. A background thread writes the
+//! lines. If its queue is full, lines are dropped and counted, so that requests never wait.
 
 mod escaped;
 mod repeats;
@@ -79,11 +79,11 @@ impl Value for LogFilter {
     fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
         let text = text.trim();
         // `tracing` would take an unknown level for a module name and log nothing else.
-        let fine = |part: &str| match part.split_once('=') {
+        let is_valid = |part: &str| match part.split_once('=') {
             Some((module, level)) => !module.trim().is_empty() && is_level(level),
             None => is_level(part),
         };
-        if text.is_empty() || !text.split(',').all(fine) || EnvFilter::try_new(text).is_err() {
+        if text.is_empty() || !text.split(',').all(is_valid) || EnvFilter::try_new(text).is_err() {
             return Err(Self::EXPECTED.to_owned());
         }
         Ok(Self(text.to_owned()))
@@ -124,7 +124,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
-    /// Dropped before the worker, which still writes them.
+    /// Logs the pending counts of repeated lines when dropped. Declared before `_worker`, so that those lines are still
+    /// written.
     _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }
@@ -136,7 +137,7 @@ impl Logging {
     /// [`LoggingError::Filter`]. The old level stays.
     pub fn set_level(&self, level: &LogFilter) -> Result<(), LoggingError> {
         let refused = || LoggingError::Filter(level.0.clone());
-        let filter = filter_of(level).map_err(|_| refused())?;
+        let filter = build_filter(level).map_err(|_| refused())?;
         self.filter.reload(filter).map_err(|_| refused())
     }
 
@@ -147,14 +148,14 @@ impl Logging {
     }
 }
 
-/// The library openraft logs each request to a name server that is away. It is silent unless the filter names it; the
-/// name server logs what matters. The audit log does not follow the general level either.
-fn filter_of(level: &LogFilter) -> Result<EnvFilter, ParseError> {
+/// Adds two defaults that `level` overrides only by naming them. The audit log stays at `info`. openraft is off,
+/// because it logs every request to an unreachable name server, and the name server logs what matters itself.
+fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }
 
 /// The filter of the process's log output.
-static PROCESS: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+static GLOBAL_FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Changes the level of this process's log output, if [`init`] has started it.
 ///
@@ -162,8 +163,8 @@ static PROCESS: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 /// [`LoggingError::Filter`]. The old level stays.
 pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
     let refused = || LoggingError::Filter(level.0.clone());
-    let filter = filter_of(level).map_err(|_| refused())?;
-    PROCESS.get().map_or(Ok(()), |handle| {
+    let filter = build_filter(level).map_err(|_| refused())?;
+    GLOBAL_FILTER.get().map_or(Ok(()), |handle| {
         handle.reload(filter).map_err(|_| refused())
     })
 }
@@ -174,11 +175,11 @@ pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
 /// [`LoggingError`].
 pub fn init(config: &LogConfig, prefix: &str) -> Result<Logging, LoggingError> {
     let (subscriber, mut logging) = build(config, prefix)?;
-    let repeats = repeats::Repeats::default();
+    let repeats = repeats::RepeatFilter::default();
     let subscriber = subscriber.with(repeats.clone());
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::Twice)?;
     logging._final_counts = Some(repeats.start_counts());
-    let _ = PROCESS.set(logging.filter.clone());
+    let _ = GLOBAL_FILTER.set(logging.filter.clone());
     if let Some(problem) = minimq_protocol::time_zone::problem() {
         tracing::warn!("{problem}");
     }
@@ -199,7 +200,7 @@ pub fn show_warnings() {
         .try_init();
 }
 
-/// Builds a subscriber without installing it. For tests and embedded roles.
+/// Builds a subscriber without installing it. For tests and embedded servers.
 ///
 /// # Errors
 /// As [`init`], without [`LoggingError::Twice`].
@@ -207,10 +208,10 @@ pub fn build(
     config: &LogConfig,
     prefix: &str,
 ) -> Result<(impl Subscriber + Send + Sync + 'static + use<>, Logging), LoggingError> {
-    let (writer, worker, colours) = open(config, prefix)?;
+    let (writer, worker, colours) = open_writer(config, prefix)?;
     let dropped = writer.error_counter();
     let filter =
-        filter_of(&config.level).map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
+        build_filter(&config.level).map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines = match config.format {
         LogFormat::Text => fmt::layer()
@@ -237,7 +238,8 @@ pub fn build(
     ))
 }
 
-fn open(
+/// Returns the writer, the guard of its thread, and whether to use ANSI colours.
+fn open_writer(
     config: &LogConfig,
     prefix: &str,
 ) -> Result<(NonBlocking, WorkerGuard, bool), LoggingError> {
@@ -264,8 +266,9 @@ fn open(
             tracing_appender::non_blocking(file)
         }
         LogRotation::Size => {
-            let file = rolling::BySize::open(folder, prefix, config.max_file_size.0, max_files)
-                .map_err(|error| refused(error.to_string()))?;
+            let file =
+                rolling::SizeRollingFile::open(folder, prefix, config.max_file_size.0, max_files)
+                    .map_err(|error| refused(error.to_string()))?;
             tracing_appender::non_blocking(file)
         }
     };
@@ -378,8 +381,11 @@ mod tests {
 
     #[test]
     fn filters_are_checked() {
-        for fine in ["info", "WARN", "off", "info,minimq_store=debug", " debug "] {
-            assert!(LogFilter::parse(fine, Reading::Start).is_ok(), "{fine}");
+        for is_valid in ["info", "WARN", "off", "info,minimq_store=debug", " debug "] {
+            assert!(
+                LogFilter::parse(is_valid, Reading::Start).is_ok(),
+                "{is_valid}"
+            );
         }
         for wrong in [
             "",

@@ -1,5 +1,5 @@
-//! Memory of a process as the kernel counts it. Anonymous pages (heap and stacks) and pages of mapped files are
-//! counted apart.
+//! The memory limit of this process, and a process's resident memory as the kernel reports it. Anonymous pages (heap
+//! and stacks) and pages of mapped files are counted separately.
 
 use std::fmt::Display;
 use std::io;
@@ -12,23 +12,27 @@ use crate::system;
 pub fn available() -> u64 {
     let groups = system::read_proc("self/cgroup").unwrap_or_default();
     let machine = system::total_memory();
-    limit_of(&groups, Path::new("/sys/fs/cgroup")).map_or(machine, |limit| limit.min(machine))
+    cgroup_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(machine, |limit| limit.min(machine))
 }
 
-/// `usual` bytes, or less if that is more than one of `parts` parts of the [available] memory.
+/// Returns `preferred` bytes, capped at the [available] memory divided by `divisor`.
 #[must_use]
-pub fn at_most(usual: usize, parts: u64) -> usize {
-    usual.min(usize::try_from(available() / parts).unwrap_or(usize::MAX))
+pub fn at_most(preferred: usize, divisor: u64) -> usize {
+    preferred.min(usize::try_from(available() / divisor).unwrap_or(usize::MAX))
 }
 
-/// The lowest limit of these groups and their parents. In a container the process's own group may be mounted as the root.
-fn limit_of(groups: &str, mounts: &Path) -> Option<u64> {
+/// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and of their ancestors. In a
+/// container, the process's own cgroup may be mounted as the root.
+fn cgroup_limit(groups: &str, mounts: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let group = Path::new(group.trim_start_matches('/'));
         match controllers {
             "" => Some((mounts.to_owned(), group, "memory.max")),
-            _ if controllers.split(',').any(|one| one == "memory") => {
+            _ if controllers
+                .split(',')
+                .any(|controller| controller == "memory") =>
+            {
                 Some((mounts.join("memory"), group, "memory.limit_in_bytes"))
             }
             _ => None,
@@ -88,7 +92,7 @@ impl Memory {
             let Some((name, value)) = line.split_once(':') else {
                 continue;
             };
-            let place = match name {
+            let field = match name {
                 "RssAnon" => &mut memory.rss_anon,
                 "RssFile" => &mut memory.rss_file,
                 "RssShmem" => &mut memory.rss_shmem,
@@ -101,7 +105,7 @@ impl Memory {
                 .trim()
                 .strip_suffix("kB")
                 .and_then(|n| n.trim().parse().ok());
-            *place = kib.unwrap_or(0).saturating_mul(1024);
+            *field = kib.unwrap_or(0).saturating_mul(1024);
         }
         memory
     }
@@ -123,12 +127,12 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, limit).unwrap();
         }
-        assert_eq!(limit_of("0::/pod/app\n", mounts.path()), Some(700));
+        assert_eq!(cgroup_limit("0::/pod/app\n", mounts.path()), Some(700));
         assert_eq!(
-            limit_of("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n", mounts.path()),
+            cgroup_limit("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n", mounts.path()),
             Some(900)
         );
-        assert_eq!(limit_of("0::/other\n", mounts.path()), None);
+        assert_eq!(cgroup_limit("0::/other\n", mounts.path()), None);
     }
 
     #[test]

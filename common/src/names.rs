@@ -1,5 +1,5 @@
-//! Lists of name servers: `host:port;host:port`, the environment variable `NAMESRV_ADDR`, and the HTTP address
-//! server.
+//! Parses name-server address lists (`host:port;host:port`). A list can also come from the environment variable
+//! `NAMESRV_ADDR`, or from RocketMQ's "address server", an HTTP endpoint that returns the list.
 
 /// Environment variable that lists the name servers.
 pub const NAMESRV_ADDR: &str = "NAMESRV_ADDR";
@@ -75,7 +75,7 @@ fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else {
         return false;
     };
-    let host_is_fine = match host.strip_prefix('[') {
+    let is_valid_host = match host.strip_prefix('[') {
         Some(rest) => rest
             .strip_suffix(']')
             .is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok()),
@@ -84,7 +84,7 @@ fn is_host_and_port(text: &str) -> bool {
                 && !host.contains(|c: char| c.is_whitespace() || matches!(c, ':' | '/' | ','))
         }
     };
-    host_is_fine
+    is_valid_host
         && port.bytes().all(|b| b.is_ascii_digit())
         && port.parse::<u16>().is_ok_and(|port| port > 0)
 }

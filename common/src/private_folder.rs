@@ -7,10 +7,10 @@ use std::path::Path;
 
 pub(crate) const OWNER_ONLY: u32 = 0o700;
 
-/// Creates a folder and its missing parents for this user alone. A folder that exists keeps the mode that its operator has chosen.
+/// Creates a folder and its missing parents with mode 0700. An existing folder keeps its mode.
 ///
 /// # Errors
-/// The system's.
+/// The I/O error from creating a folder.
 pub fn create_private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new()
         .recursive(true)

@@ -15,8 +15,8 @@ use crate::properties_file::PropertiesFile;
 use crate::shutdown::Stages;
 use crate::{limits, logging, ready};
 
-/// Time to close connections and threads after the time for open requests.
-const GRACE: Duration = Duration::from_secs(5);
+/// The extra time to close connections and stop threads, after in-flight requests have had their drain time.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Options of every server program.
 #[derive(Debug, Args)]
@@ -62,14 +62,14 @@ impl Options {
     /// As [`Options::sources`], for a program that has another key for its port.
     ///
     /// # Errors
-    /// As there.
+    /// An option has a wrong value.
     pub fn sources_with(&self, port_key: &str) -> Result<Sources, String> {
         let mut sources = Sources::default()
             .with_file(self.config_file.clone())
             .with_surplus_words(&self.words)
             .with_environment();
         for pair in &self.set {
-            sources.set(pair).map_err(text)?;
+            sources.set(pair).map_err(error_text)?;
         }
         if let Some(listen) = &self.listen {
             set_listen(&mut sources, listen, port_key)?;
@@ -77,7 +77,8 @@ impl Options {
         Ok(sources)
     }
 
-    /// Prints the configuration, and its warnings to standard error, if the options ask for it. Returns whether they do.
+    /// Handles `-p` and `-m`: prints the configuration, and its warnings to standard error. Returns false if neither
+    /// option is given.
     pub fn prints<T: Section>(&self, config: &Config<T>) -> bool {
         if self.print {
             ready::announce(config.print_all().trim_end());
@@ -97,7 +98,8 @@ impl Options {
         true
     }
 
-    /// Does what `-t` asks for: shows the warnings, and runs the role's own `check`, which writes nothing.
+    /// Handles `-t` (test the configuration): prints the warnings, and runs the server's own `check`, which must write
+    /// nothing.
     ///
     /// # Errors
     /// The error of `check`, or the file sets nothing.
@@ -146,30 +148,31 @@ impl Options {
 /// Checks that the folder and its files can be written, or that a missing folder can be created.
 ///
 /// # Errors
-/// What cannot be written.
+/// A message that names the path that cannot be written.
 pub fn check_folder(folder: &Path) -> Result<(), String> {
     let existing = folder.ancestors().find(|path| path.exists());
     let existing = existing.unwrap_or(Path::new("."));
-    let cannot =
+    let write_error =
         |path: &Path, error: std::io::Error| format!("cannot write {}: {error}", path.display());
     if !existing.is_dir() {
-        return Err(cannot(existing, ErrorKind::NotADirectory.into()));
+        return Err(write_error(existing, ErrorKind::NotADirectory.into()));
     }
     access(existing, Access::WRITE_OK | Access::EXEC_OK)
-        .map_err(|error| cannot(existing, error.into()))?;
+        .map_err(|error| write_error(existing, error.into()))?;
     if existing != folder {
         return Ok(());
     }
-    for entry in std::fs::read_dir(existing).map_err(|error| cannot(existing, error))? {
-        let path = entry.map_err(|error| cannot(existing, error))?.path();
+    for entry in std::fs::read_dir(existing).map_err(|error| write_error(existing, error))? {
+        let path = entry.map_err(|error| write_error(existing, error))?.path();
         if path.is_file() {
-            access(&path, Access::WRITE_OK).map_err(|error| cannot(&path, error.into()))?;
+            access(&path, Access::WRITE_OK).map_err(|error| write_error(&path, error.into()))?;
         }
     }
     Ok(())
 }
 
-/// Checks that this machine has the address. Binding a UDP port does not take the TCP port from a server that starts at this moment.
+/// Checks that `addr` is a local address. Binds UDP, so that the check cannot take the TCP port from a server that is
+/// starting.
 ///
 /// # Errors
 /// The system's error.
@@ -247,7 +250,7 @@ pub fn block_on(
         .build()
         .map_err(|error| format!("cannot start threads: {error}"))?;
     let result = runtime.block_on(server);
-    runtime.shutdown_timeout(GRACE);
+    runtime.shutdown_timeout(SHUTDOWN_GRACE);
     result
 }
 
@@ -260,11 +263,11 @@ pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize
             tracing::warn!("{cut_off} connections were cut off with open requests");
         }
     };
-    let stages = Stages::new().stage("connections", drain + GRACE, stop);
+    let stages = Stages::new().stage("connections", drain + SHUTDOWN_GRACE, stop);
     stages.run().await;
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 

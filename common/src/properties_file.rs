@@ -49,7 +49,7 @@ enum Line {
         /// All lines of the entry, with their line ends.
         raw: String,
         /// Length of `raw` up to the value, if key and separator are on the first line.
-        prefix: Option<usize>,
+        prefix_len: Option<usize>,
         key: String,
         value: String,
         line: usize,
@@ -102,30 +102,30 @@ impl PropertiesFile {
     /// Sets `key`. If it exists, changes its last entry and removes earlier ones; otherwise adds a line at the end.
     /// If the value is the same, the line stays as it is.
     pub fn set(&mut self, key: &str, value: &str) {
-        let places: Vec<usize> = (0..self.lines.len())
+        let indexes: Vec<usize> = (0..self.lines.len())
             .filter(|&i| self.lines[i].has_key(key))
             .collect();
-        let Some((&last, earlier)) = places.split_last() else {
+        let Some((&last, earlier)) = indexes.split_last() else {
             self.append(key, value);
             return;
         };
         if let Line::Entry {
             raw,
-            prefix,
+            prefix_len,
             value: old,
             line,
             ..
         } = &self.lines[last]
             && old != value
         {
-            let start = prefix.map_or_else(
-                || key_and_sign(key, true),
+            let start = prefix_len.map_or_else(
+                || escaped_key_prefix(key, true),
                 |length| raw[..length].to_owned(),
             );
             self.lines[last] = self.entry(start, key, value, *line);
         }
-        for &place in earlier.iter().rev() {
-            self.lines.remove(place);
+        for &index in earlier.iter().rev() {
+            self.lines.remove(index);
         }
     }
 
@@ -161,7 +161,7 @@ impl PropertiesFile {
         let end = self.newline();
         if let Some(Line::Other(raw) | Line::Entry { raw, .. }) = self.lines.last_mut() {
             // A backslash at the end of the last line would join the new line to it.
-            let dangling = swallows_next(raw);
+            let dangling = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
                 if dangling {
                     raw.push_str(end);
@@ -173,18 +173,18 @@ impl PropertiesFile {
                 raw.push_str(end);
             }
         }
-        let entry = self.entry(key_and_sign(key, true), key, value, 0);
+        let entry = self.entry(escaped_key_prefix(key, true), key, value, 0);
         self.lines.push(entry);
     }
 
-    /// `raw` is the text before the value.
+    /// Builds an entry line. `raw` is the text before the value.
     fn entry(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
-        let prefix = Some(raw.len());
+        let prefix_len = Some(raw.len());
         escape_into(&mut raw, value, true);
         raw.push_str(self.newline());
         Line::Entry {
             raw,
-            prefix,
+            prefix_len,
             key: key.into(),
             value: value.into(),
             line,
@@ -197,21 +197,21 @@ impl PropertiesFile {
 }
 
 impl Line {
-    fn has_key(&self, wanted: &str) -> bool {
-        matches!(self, Line::Entry { key, .. } if key == wanted)
+    fn has_key(&self, name: &str) -> bool {
+        matches!(self, Line::Entry { key, .. } if key == name)
     }
 }
 
-/// Appends `key=value` and a newline as in the bodies of codes 26 and 319: in UTF-8, and escapes only what would
-/// otherwise be read differently.
+/// Appends `key=value` and a newline, as in the answer to `GET_BROKER_CONFIG`. Writes UTF-8, and escapes only what
+/// would otherwise be parsed differently.
 pub fn append_pair(out: &mut String, key: &str, value: &str) {
-    out.push_str(&key_and_sign(key, false));
+    out.push_str(&escaped_key_prefix(key, false));
     escape_into(out, value, false);
     out.push('\n');
 }
 
 /// `key=`, escaped.
-fn key_and_sign(key: &str, ascii_only: bool) -> String {
+fn escaped_key_prefix(key: &str, ascii_only: bool) -> String {
     let mut out = String::with_capacity(key.len());
     for c in key.chars() {
         match c {
@@ -259,7 +259,7 @@ fn is_blank(c: char) -> bool {
 }
 
 /// Content and raw text (with the line end) of each line of the file.
-fn natural_lines(text: &str) -> Vec<(&str, &str)> {
+fn physical_lines(text: &str) -> Vec<(&str, &str)> {
     let mut lines = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
@@ -276,24 +276,24 @@ fn natural_lines(text: &str) -> Vec<(&str, &str)> {
     lines
 }
 
-fn continues(content: &str) -> bool {
+fn is_continued(content: &str) -> bool {
     content.bytes().rev().take_while(|&b| b == b'\\').count() % 2 == 1
 }
 
 /// Whether the last line ends in a backslash that joins the next line to it.
-fn swallows_next(raw: &str) -> bool {
+fn ends_with_continuation(raw: &str) -> bool {
     let comment = raw.trim_start_matches(is_blank).starts_with(['#', '!']);
     !comment
-        && natural_lines(raw)
+        && physical_lines(raw)
             .last()
-            .is_some_and(|(content, _)| continues(content))
+            .is_some_and(|(content, _)| is_continued(content))
 }
 
 fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
-    let natural = natural_lines(text);
-    let mut lines = Vec::with_capacity(natural.len());
+    let physical = physical_lines(text);
+    let mut lines = Vec::with_capacity(physical.len());
     let mut next = 0;
-    while let Some(&(content, first_raw)) = natural.get(next) {
+    while let Some(&(content, first_raw)) = physical.get(next) {
         let line = next + 1;
         next += 1;
         let trimmed = content.trim_start_matches(is_blank);
@@ -306,10 +306,10 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
         let mut logical = trimmed.to_owned();
         let mut last = trimmed;
         let mut first_len = logical.len();
-        while continues(last) {
+        while is_continued(last) {
             logical.pop();
             first_len = first_len.min(logical.len());
-            let Some(&(content, following_raw)) = natural.get(next) else {
+            let Some(&(content, following_raw)) = physical.get(next) else {
                 break;
             };
             next += 1;
@@ -324,10 +324,10 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
         let (key_len, value_at, separator) = split(&logical);
         let key = unescape(&logical[..key_len], line)?;
         let value = unescape(&logical[value_at..], line)?;
-        let prefix = (separator && value_at <= first_len).then_some(indent + value_at);
+        let prefix_len = (separator && value_at <= first_len).then_some(indent + value_at);
         lines.push(Line::Entry {
             raw,
-            prefix,
+            prefix_len,
             key,
             value,
             line,

@@ -1,4 +1,5 @@
-//! The line that a role prints on standard output when it is ready. Scripts and tests wait for it.
+//! Prints the line with which a server announces on standard output that it is ready. Scripts and tests wait for that
+//! line.
 
 use std::fmt::Display;
 use std::io::Write as _;

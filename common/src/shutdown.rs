@@ -1,5 +1,5 @@
-//! Orderly shutdown. SIGTERM, SIGINT or a call requests it; then the role runs its stages one after the other, each
-//! with a time limit. A second signal ends the process at once, like a crash.
+//! Graceful shutdown of a server. SIGTERM, SIGINT or a call requests it; then the server runs its shutdown stages in
+//! order, each with a time limit. A second signal ends the process at once, like a crash.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// A request to shut down, shared by all parts of a role. Cheap to clone.
+/// A request to shut down, shared by all parts of a server. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown(Arc<Inner>);
 
@@ -62,9 +62,9 @@ impl Shutdown {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let shutdown = self.clone();
         tokio::spawn(async move {
-            let (name, _) = next(&mut terminate, &mut interrupt).await;
+            let (name, _) = next_signal(&mut terminate, &mut interrupt).await;
             shutdown.request(name);
-            let (name, number) = next(&mut terminate, &mut interrupt).await;
+            let (name, number) = next_signal(&mut terminate, &mut interrupt).await;
             tracing::warn!("{name} during the shutdown: stopping at once");
             std::process::exit(128 + number);
         });
@@ -72,7 +72,7 @@ impl Shutdown {
     }
 }
 
-async fn next(terminate: &mut Signal, interrupt: &mut Signal) -> (&'static str, i32) {
+async fn next_signal(terminate: &mut Signal, interrupt: &mut Signal) -> (&'static str, i32) {
     tokio::select! {
         _ = terminate.recv() => ("SIGTERM", SignalKind::terminate().as_raw_value()),
         _ = interrupt.recv() => ("SIGINT", SignalKind::interrupt().as_raw_value()),

@@ -1,8 +1,8 @@
-//! The calls that only Linux has. Each has a portable way too, which other systems such as macOS take. On Linux, a debug build takes
-//! it if the variable `PORTABLE_CALLS` is set, so that tests cover it.
+//! Wrappers for Linux-only system calls, with portable fallbacks for other systems such as macOS. On Linux, a debug
+//! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
-//! Syncs need no case of their own: on macOS, `File::sync_data` and `File::sync_all` use `F_FULLFSYNC`. A sync of mapped memory would
-//! not, but without [`writes_in_place`] the store writes and syncs through its files.
+//! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` use `F_FULLFSYNC`. `msync` would not, but
+//! where [`writes_in_place`] is false, the message store writes and syncs through file handles instead of mappings.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -16,17 +16,18 @@ use std::time::Duration;
 use memmap2::MmapRaw;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The memory that is assumed if the system does not tell it.
-const USUAL_MEMORY: u64 = 8 << 30;
+/// The memory size that is assumed if the system does not report one.
+const DEFAULT_TOTAL_MEMORY: u64 = 8 << 30;
 
-/// Whether the portable ways are taken.
+/// Whether the portable fallbacks are in use.
 pub fn is_portable() -> bool {
-    static IS_ASKED: LazyLock<bool> =
+    static IS_FORCED: LazyLock<bool> =
         LazyLock::new(|| std::env::var_os("PORTABLE_CALLS").is_some());
-    !cfg!(target_os = "linux") || cfg!(debug_assertions) && *IS_ASKED
+    !cfg!(target_os = "linux") || cfg!(debug_assertions) && *IS_FORCED
 }
 
-/// Returns the value of a block that only Linux compiles. The portable way follows it.
+/// On Linux, returns the value of the block from the enclosing function. The code after the macro is the portable
+/// fallback.
 macro_rules! on_linux {
     ($way:block) => {
         #[cfg(target_os = "linux")]
@@ -36,26 +37,26 @@ macro_rules! on_linux {
     };
 }
 
-/// `false` for a call that the file system does not have.
+/// Maps success to `Ok(true)`, and "not supported" to `Ok(false)`.
 #[cfg(target_os = "linux")]
-fn is_done(result: rustix::io::Result<()>) -> io::Result<bool> {
+fn was_supported(result: rustix::io::Result<()>) -> io::Result<bool> {
     match result {
         Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(false),
         result => Ok(result.map(|()| true)?),
     }
 }
 
-/// Reserves the blocks of a range. `false`: the caller has to write zeros for that.
+/// Preallocates the blocks of a range. Returns `false` if that is unsupported, and the caller must write zeros instead.
 pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     on_linux!({
-        is_done(rustix::fs::fallocate(
+        was_supported(rustix::fs::fallocate(
             file,
             rustix::fs::FallocateFlags::empty(),
             offset,
             len,
         ))
     });
-    // Without `writes_in_place`, blocks that are reserved now do not help a later write.
+    // Only extend the file: on a copy-on-write file system, preallocated blocks do not help a later write.
     let end = offset.saturating_add(len);
     if file.metadata()?.len() < end {
         file.set_len(end)?;
@@ -63,11 +64,11 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Fills a range with zeros. `false`: the caller has to write them.
+/// Fills a range with zeros. Returns `false` if that is unsupported, and the caller must write the zeros.
 pub fn zero(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     on_linux!({
         use rustix::fs::{FallocateFlags, fallocate};
-        is_done(fallocate(
+        was_supported(fallocate(
             file,
             FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
             offset,
@@ -77,7 +78,7 @@ pub fn zero(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Reads what is in memory. With `WouldBlock`, the bytes must be read where waiting is allowed.
+/// Reads from the page cache without blocking. On `WouldBlock`, repeat the read on a thread that may block.
 pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     on_linux!({
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -158,20 +159,20 @@ pub fn expect_sequential_reads(file: &File) {
 /// Makes all files below a folder durable.
 pub fn sync_below(folder: &Path) -> io::Result<()> {
     on_linux!({ Ok(rustix::fs::syncfs(File::open(folder)?)?) });
-    hand_to_disk(folder)?;
+    fsync_recursively(folder)?;
     // On macOS this empties the cache of the drive, once for all files.
     File::open(folder)?.sync_all()
 }
 
-fn hand_to_disk(path: &Path) -> io::Result<()> {
-    let handed = (|| {
+fn fsync_recursively(path: &Path) -> io::Result<()> {
+    let synced = (|| {
         if path.is_dir() {
-            std::fs::read_dir(path)?.try_for_each(|entry| hand_to_disk(&entry?.path()))?;
+            std::fs::read_dir(path)?.try_for_each(|entry| fsync_recursively(&entry?.path()))?;
         }
         Ok(rustix::fs::fsync(File::open(path)?)?)
     })();
     // Retention may delete a file meanwhile.
-    handed.or_else(|error: io::Error| {
+    synced.or_else(|error: io::Error| {
         if error.kind() == ErrorKind::NotFound {
             Ok(())
         } else {
@@ -209,7 +210,7 @@ pub fn populate(map: &MmapRaw, range: Range<usize>, for_writing: bool) -> io::Re
     Ok(())
 }
 
-/// Whether a file is mounted singly, as containers do it.
+/// Whether `path` is a mount point, such as a single file that is bind-mounted into a container.
 pub fn is_mount_point(path: &Path) -> bool {
     on_linux!({
         use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
@@ -219,7 +220,7 @@ pub fn is_mount_point(path: &Path) -> bool {
     false
 }
 
-/// Monotonic time that goes on while the machine sleeps. On macOS the ordinary monotonic clock does.
+/// Monotonic time that includes system suspend. On macOS, the ordinary monotonic clock already includes it.
 pub fn time_since_boot() -> Duration {
     let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
     on_linux!({ read(ClockId::Boottime) });
@@ -235,14 +236,14 @@ pub fn socket_without_file(name: &str) -> io::Result<SocketAddr> {
 /// The memory of the machine, bytes.
 pub fn total_memory() -> u64 {
     on_linux!({ rustix::system::sysinfo().totalram as u64 });
-    static TOLD: LazyLock<Option<u64>> = LazyLock::new(|| {
+    static SYSCTL_MEMORY: LazyLock<Option<u64>> = LazyLock::new(|| {
         let output = std::process::Command::new("/usr/sbin/sysctl")
             .args(["-n", "hw.memsize"])
             .output()
             .ok()?;
         String::from_utf8(output.stdout).ok()?.trim().parse().ok()
     });
-    TOLD.unwrap_or(USUAL_MEMORY)
+    SYSCTL_MEMORY.unwrap_or(DEFAULT_TOTAL_MEMORY)
 }
 
 /// A file below `/proc`.
@@ -251,14 +252,14 @@ pub fn read_proc(name: &str) -> io::Result<String> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// What `/proc` tells about the memory of a process. There is no portable way: it fails where `/proc` is missing.
+/// The text of `/proc/PID/status`. There is no portable fallback: this fails where `/proc` is missing.
 pub fn process_status(process: impl std::fmt::Display) -> io::Result<String> {
     let path = format!("/proc/{process}/status");
     std::fs::read_to_string(&path)
         .map_err(|error| io::Error::new(error.kind(), format!("cannot read {path}: {error}")))
 }
 
-/// The processor time of this process, with that of the kernel for it.
+/// The CPU time of this process, user plus system.
 pub fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }

@@ -9,9 +9,8 @@ use tempfile::TempDir;
 
 use crate::private_folder::OWNER_ONLY;
 
-/// How often removal is tried, and the pause between two attempts.
-const TRIES: u32 = 200;
-const PAUSE: Duration = Duration::from_millis(10);
+const MAX_REMOVE_ATTEMPTS: u32 = 200;
+const REMOVE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// A folder in the system's folder for temporary files. Removed with its content when it is dropped.
 #[derive(Debug)]
@@ -41,9 +40,9 @@ impl Drop for TemporaryFolder {
     fn drop(&mut self) {
         // A server that was dropped without being stopped may still create files, so removal can fail or the folder
         // can come back. This ends when the server's tasks have ended.
-        for _ in 0..TRIES {
+        for _ in 0..MAX_REMOVE_ATTEMPTS {
             let _ = std::fs::remove_dir_all(self.path());
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(REMOVE_BACKOFF);
             if !self.path().exists() {
                 break;
             }

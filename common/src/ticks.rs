@@ -1,4 +1,5 @@
-//! A timer for work on a thread of its own, which must go on while a hung disk blocks the runtime.
+//! A blocking interval timer for dedicated threads, whose work must continue even while a hung disk blocks the async
+//! runtime.
 
 use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -1,4 +1,4 @@
-//! The keys for the TLS connections that a role opens, and the check of all its `tls.` keys.
+//! The configuration keys for a server's outgoing TLS connections, and the validation of all its `tls.` keys.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ crate::config! {
     }
 }
 
-/// Looks up the `tls.` keys of a role.
+/// Returns a function that looks up the value of a `tls.` key in this configuration.
 pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> {
     let mut values = HashMap::new();
     keys.show(&mut |key, value| {
@@ -34,7 +34,8 @@ pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> 
     move |key| values.get(key).cloned()
 }
 
-/// Says so if a role's certificate has expired, and its keys show that certificates are checked. By default nobody checks them.
+/// A health message if the server's certificate has expired and certificate verification is configured. By default no
+/// peer verifies certificates.
 #[cfg(feature = "monitoring")]
 pub fn trouble(keys: &impl Section) -> Option<String> {
     let value = values(keys);
@@ -45,35 +46,35 @@ pub fn trouble(keys: &impl Section) -> Option<String> {
     is_checked.then(|| minimq_remoting::ServerTls::from_keys(value).expired())?
 }
 
-/// Refuses values that would leave a port more open than they seem to.
+/// Rejects invalid values, and combinations that are less secure than they look.
 ///
 /// # Errors
 /// The key to change.
 pub fn check(keys: &impl Section) -> Result<(), Invalid> {
     const CLIENT_AUTH: &str = "tls.server.need.client.auth";
     let value = values(keys);
-    let is = |key, word| value(key).as_deref() == Some(word);
+    let has_value = |key, word| value(key).as_deref() == Some(word);
     for (key, words) in [
         ("tls.server.mode", ["disabled", "permissive", "enforcing"]),
         (CLIENT_AUTH, ["none", "optional", "require"]),
     ] {
-        if !words.iter().any(|word| is(key, *word)) {
+        if !words.iter().any(|word| has_value(key, *word)) {
             return Err(Invalid::new(key, words.join(" or ")));
         }
     }
-    if is("tls.test.mode.enable", "true")
-        && (is(CLIENT_AUTH, "require") || is("tls.server.authClient", "true"))
+    if has_value("tls.test.mode.enable", "true")
+        && (has_value(CLIENT_AUTH, "require") || has_value("tls.server.authClient", "true"))
     {
         let expected = "false, with tls.server.certPath and tls.server.keyPath: in test mode no certificate of a client is checked";
         return Err(Invalid::new("tls.test.mode.enable", expected));
     }
-    if is("tls.server.mode", "disabled") && is(CLIENT_AUTH, "require") {
+    if has_value("tls.server.mode", "disabled") && has_value(CLIENT_AUTH, "require") {
         return Err(Invalid::new(
             "tls.server.mode",
             format!("enforcing: without TLS, {CLIENT_AUTH}=require has no effect"),
         ));
     }
-    if is("tls.server.authClient", "true") && is(CLIENT_AUTH, "none") {
+    if has_value("tls.server.authClient", "true") && has_value(CLIENT_AUTH, "none") {
         return Err(Invalid::new(
             CLIENT_AUTH,
             "require or optional: otherwise tls.server.authClient=true gets no certificate to check",

@@ -1,26 +1,27 @@
-//! A limit for connections that have not said yet what they want.
+//! Limits the accepted connections that have not yet sent a request or handshake, by evicting the oldest. This keeps
+//! idle connections from exhausting a port.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use tokio_util::sync::CancellationToken;
 
-/// How many such connections a port keeps.
-const MOST_UNIDENTIFIED: usize = 64;
+/// The maximum number of unidentified connections on one port.
+const MAX_UNIDENTIFIED: usize = 64;
 
-/// Held by a connection until it has made itself known. If it is cancelled, the connection has to be closed.
+/// A connection holds this token until it has identified itself, and must close if the token is cancelled.
 pub type EvictionToken = Arc<CancellationToken>;
 
-/// The connections of one port that have not made themselves known, the oldest first.
+/// The unidentified connections of one port, oldest first.
 #[derive(Debug, Default)]
 pub struct UnidentifiedConnections(VecDeque<Weak<CancellationToken>>);
 
 impl UnidentifiedConnections {
-    /// Adds a connection. If there are too many, the token of the oldest is cancelled: a real client speaks at once, so idle
-    /// connections cannot lock it out.
+    /// Registers a connection. At the limit, cancels the token of the oldest. A real client sends its request at once,
+    /// so idle connections cannot lock it out.
     pub fn add(&mut self) -> EvictionToken {
         self.0.retain(|other| other.strong_count() > 0);
-        if self.0.len() >= MOST_UNIDENTIFIED
+        if self.0.len() >= MAX_UNIDENTIFIED
             && let Some(oldest) = self.0.pop_front().and_then(|oldest| oldest.upgrade())
         {
             oldest.cancel();

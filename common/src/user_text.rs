@@ -1,6 +1,5 @@
-//! Text that people write, in the encodings in which their programs save it: UTF-8 with or without byte order mark,
-//! or UTF-16. Used for configuration, accounts, credentials, messages and filters, and for standard input in place of
-//! such a file.
+//! Decodes user-supplied text in the encodings that editors use: UTF-8 with or without a byte order mark, and UTF-16.
+//! Used for configuration, ACL, credential, message and filter files, and for standard input.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -21,11 +20,11 @@ pub struct NotUtf8 {
 /// Removes the byte order mark and converts UTF-16 to UTF-8. Bytes in other encodings stay as they are.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let Some(unit) = utf_16(bytes) else {
+    let Some(decode_unit) = detect_utf_16(bytes) else {
         return Cow::Borrowed(bytes.strip_prefix(&BYTE_ORDER_MARK).unwrap_or(bytes));
     };
     let (pairs, _) = bytes.as_chunks::<2>();
-    let text: String = char::decode_utf16(pairs.iter().map(|pair| unit(*pair)))
+    let text: String = char::decode_utf16(pairs.iter().map(|pair| decode_unit(*pair)))
         .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
         .collect();
     Cow::Owned(text.trim_start_matches('\u{feff}').into())
@@ -36,7 +35,7 @@ pub fn decode(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// # Errors
 /// [`NotUtf8`].
 pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotUtf8> {
-    let wrong = |error: std::str::Utf8Error, bytes: &[u8]| {
+    let not_utf8 = |error: std::str::Utf8Error, bytes: &[u8]| {
         let before = bytes.iter().take(error.valid_up_to());
         NotUtf8 {
             line: before.filter(|byte| **byte == b'\n').count() + 1,
@@ -45,10 +44,10 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotUtf8> {
     match decode(bytes) {
         Cow::Borrowed(bytes) => std::str::from_utf8(bytes)
             .map(Cow::Borrowed)
-            .map_err(|error| wrong(error, bytes)),
+            .map_err(|error| not_utf8(error, bytes)),
         Cow::Owned(bytes) => String::from_utf8(bytes)
             .map(Cow::Owned)
-            .map_err(|error| wrong(error.utf8_error(), error.as_bytes())),
+            .map_err(|error| not_utf8(error.utf8_error(), error.as_bytes())),
     }
 }
 
@@ -59,7 +58,7 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotUtf8> {
 pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut input = BufReader::new(input);
     let start = input.fill_buf()?;
-    if utf_16(start).is_some() {
+    if detect_utf_16(start).is_some() {
         let mut bytes = Vec::new();
         input.take(MAX_UTF_16 + 1).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > MAX_UTF_16 {
@@ -75,9 +74,9 @@ pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(input))
 }
 
-/// How two bytes form a unit, if this is the start of a UTF-16 text: either a byte order mark, or two ASCII
-/// characters, because some programs omit the mark.
-fn utf_16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+/// Detects UTF-16, and returns the function that decodes a code unit in its byte order. The text must start with a byte
+/// order mark or with two ASCII characters, because some programs omit the mark.
+fn detect_utf_16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] => Some(u16::from_be_bytes),

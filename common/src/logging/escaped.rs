@@ -10,8 +10,8 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::escape::{escape_line, escape_lines};
 
-/// Escapes what another formatter writes. For text it wraps the formatter of fields, so that the level keeps its colour. For JSON it
-/// wraps the formatter of events, which escapes only the control characters below the space.
+/// Escapes the output of another formatter. For text logs, wrap the field formatter, so that the level keeps its ANSI
+/// colour. For JSON logs, wrap the event formatter, which by itself escapes only characters below U+0020.
 pub(super) struct Escaped<F>(pub(super) F);
 
 impl<'w, F: for<'a> FormatFields<'a>> FormatFields<'w> for Escaped<F> {

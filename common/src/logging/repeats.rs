@@ -1,5 +1,5 @@
-//! Logs a trouble once, and then how often it has come again. A trouble is a warning, an error, or a line of the level info with a
-//! field `why` or `error`. The audit log is exempt.
+//! Suppresses repeated log lines: the first occurrence is logged, and after that only a periodic count. This applies to
+//! warnings, errors, and info lines with a field `why` or `error`. The audit log is exempt.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
@@ -13,35 +13,36 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// The first count comes this long after the trouble, and later ones at `PERIOD`.
-const FIRST_COUNT: Duration = Duration::from_secs(5);
-/// A trouble that has not come for this long is new again.
-const PERIOD: Duration = Duration::from_secs(60);
-/// So many different lines of one statement are told apart. Further ones share a count, because clients can make up names.
-const MOST_VARIANTS: usize = 10;
-/// The same for errors. Each of them may name something else that is lost.
-const MOST_ERROR_VARIANTS: usize = 100;
-/// Lines are compared by so many bytes of each field.
-const LONGEST_FIELD: usize = 512;
+/// The delay between a line's first occurrence and its first repeat count.
+const FIRST_COUNT_DELAY: Duration = Duration::from_secs(5);
+/// The interval of later repeat counts. A line that has not occurred for this long is forgotten.
+const COUNT_INTERVAL: Duration = Duration::from_secs(60);
+/// The number of distinct texts tracked for one call site. Further texts share one count, because clients can make up
+/// names.
+const MAX_VARIANTS: usize = 10;
+/// The same limit for errors. It is higher, because each error may name different lost data.
+const MAX_ERROR_VARIANTS: usize = 100;
+/// Each field is truncated to this length before lines are compared.
+const MAX_FIELD_BYTES: usize = 512;
 
-/// The layer that holds repeats back.
+/// The `tracing` layer that suppresses repeated lines.
 #[derive(Clone, Default)]
-pub(super) struct Repeats(Arc<Mutex<HashMap<Identifier, Variants>>>);
+pub(super) struct RepeatFilter(Arc<Mutex<HashMap<Identifier, Variants>>>);
 
-/// The troubles of one statement, by their text. `None` stands for all that found no room.
-type Variants = HashMap<Option<String>, Trouble>;
+/// The lines of one call site, by their text. The key `None` collects all texts over the limit.
+type Variants = HashMap<Option<String>, RepeatedLine>;
 
-struct Trouble {
+struct RepeatedLine {
     level: Level,
     last_text: String,
     last_seen: Instant,
-    /// The repeats that no count has told yet.
-    held_back: u64,
-    next_count: Instant,
+    /// The number of repeats suppressed since the last logged count.
+    suppressed: u64,
+    next_count_at: Instant,
 }
 
-impl Repeats {
-    /// Starts the thread that logs the counts for the rest of the process. Without it, they are logged at the end.
+impl RepeatFilter {
+    /// Starts the thread that logs the counts. If the thread cannot be started, the counts are logged only at shutdown.
     pub(super) fn start_counts(&self) -> FinalCounts {
         let repeats = self.clone();
         let run = move || loop {
@@ -57,51 +58,51 @@ impl Repeats {
         FinalCounts(self.clone())
     }
 
-    /// Notes a trouble. Returns whether it is to be logged.
-    fn note(&self, statement: &Metadata<'_>, text: String, now: Instant) -> bool {
-        let level = *statement.level();
-        let most = if level == Level::ERROR {
-            MOST_ERROR_VARIANTS
+    /// Records an occurrence of a line. Returns whether it should be logged.
+    fn record_occurrence(&self, metadata: &Metadata<'_>, text: String, now: Instant) -> bool {
+        let level = *metadata.level();
+        let max_variants = if level == Level::ERROR {
+            MAX_ERROR_VARIANTS
         } else {
-            MOST_VARIANTS
+            MAX_VARIANTS
         };
-        let mut all = self.0.lock();
-        let variants = all.entry(statement.callsite()).or_default();
+        let mut call_sites = self.0.lock();
+        let variants = call_sites.entry(metadata.callsite()).or_default();
         let mut key = Some(text.clone());
         let is_known = variants.contains_key(&key);
-        if !is_known && variants.len() >= most {
+        if !is_known && variants.len() >= max_variants {
             key = None;
         }
         let is_logged = !is_known && key.is_some();
-        let trouble = variants.entry(key).or_insert(Trouble {
+        let line = variants.entry(key).or_insert(RepeatedLine {
             level,
             last_text: String::new(),
             last_seen: now,
-            held_back: 0,
-            next_count: now + FIRST_COUNT,
+            suppressed: 0,
+            next_count_at: now + FIRST_COUNT_DELAY,
         });
-        trouble.last_text = text;
-        trouble.last_seen = now;
-        trouble.held_back += u64::from(!is_logged);
+        line.last_text = text;
+        line.last_seen = now;
+        line.suppressed += u64::from(!is_logged);
         is_logged
     }
 
-    /// Logs the counts that are due, and forgets the troubles that are over.
+    /// Logs the counts that are due, and forgets the lines that no longer occur.
     fn log_counts(&self, now: Instant) {
         let mut lines = Vec::new();
         for variants in self.0.lock().values_mut() {
-            variants.retain(|key, trouble| {
-                if trouble.held_back > 0 && now >= trouble.next_count {
+            variants.retain(|key, line| {
+                if line.suppressed > 0 && now >= line.next_count_at {
                     let what = if key.is_some() {
                         "repeated"
                     } else {
                         "more lines like this"
                     };
-                    let text = format!("{what}: {}", trouble.last_text.trim_end());
-                    lines.push((trouble.level, std::mem::take(&mut trouble.held_back), text));
-                    trouble.next_count = now + PERIOD;
+                    let text = format!("{what}: {}", line.last_text.trim_end());
+                    lines.push((line.level, std::mem::take(&mut line.suppressed), text));
+                    line.next_count_at = now + COUNT_INTERVAL;
                 }
-                trouble.held_back > 0 || now < trouble.last_seen + PERIOD
+                line.suppressed > 0 || now < line.last_seen + COUNT_INTERVAL
             });
         }
         for (level, count, text) in lines {
@@ -114,46 +115,46 @@ impl Repeats {
     }
 }
 
-/// Logs the counts that are left when it is dropped.
-pub(super) struct FinalCounts(Repeats);
+/// A guard that logs the remaining counts when it is dropped.
+pub(super) struct FinalCounts(RepeatFilter);
 
 impl Drop for FinalCounts {
     fn drop(&mut self) {
-        self.0.log_counts(Instant::now() + PERIOD);
+        self.0.log_counts(Instant::now() + COUNT_INTERVAL);
     }
 }
 
-fn is_trouble(statement: &Metadata<'_>) -> bool {
-    if statement.target() == module_path!() || statement.target().contains("audit") {
+fn is_deduplicated(metadata: &Metadata<'_>) -> bool {
+    if metadata.target() == module_path!() || metadata.target().contains("audit") {
         return false;
     }
-    let has_field = |name| statement.fields().field(name).is_some();
-    match *statement.level() {
+    let has_field = |name| metadata.fields().field(name).is_some();
+    match *metadata.level() {
         Level::ERROR | Level::WARN => true,
         Level::INFO => has_field("why") || has_field("error"),
         _ => false,
     }
 }
 
-impl<S: Subscriber> Layer<S> for Repeats {
+impl<S: Subscriber> Layer<S> for RepeatFilter {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        if !is_trouble(event.metadata()) {
+        if !is_deduplicated(event.metadata()) {
             return true;
         }
-        let mut text = Text::default();
+        let mut text = ComparisonText::default();
         event.record(&mut text);
-        self.note(event.metadata(), text.0, Instant::now())
+        self.record_occurrence(event.metadata(), text.0, Instant::now())
     }
 }
 
-/// A line without what differs at each attempt: the id of the request, and the port of the peer.
+/// The text by which lines are compared. Omits what differs on each retry: the request id and the peer's port.
 #[derive(Default)]
-struct Text(String);
+struct ComparisonText(String);
 
-impl Visit for Text {
+impl Visit for ComparisonText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let value = format!("{value:?}");
-        let value = &value[..value.floor_char_boundary(LONGEST_FIELD)];
+        let value = &value[..value.floor_char_boundary(MAX_FIELD_BYTES)];
         let _ = match (field.name(), value.parse::<SocketAddr>()) {
             ("request" | "opaque", _) => Ok(()),
             ("message", _) => write!(self.0, "{value} "),
@@ -169,9 +170,9 @@ mod tests {
 
     use super::*;
 
-    fn lines_of(work: impl FnOnce(&Repeats)) -> Vec<String> {
+    fn lines_of(work: impl FnOnce(&RepeatFilter)) -> Vec<String> {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let repeats = Repeats::default();
+        let repeats = RepeatFilter::default();
         let output = tracing_subscriber::fmt()
             .with_ansi(false)
             .with_target(false)
@@ -190,11 +191,11 @@ mod tests {
         };
         let lines = lines_of(|repeats| {
             (0..100).for_each(fail);
-            repeats.log_counts(Instant::now() + FIRST_COUNT);
+            repeats.log_counts(Instant::now() + FIRST_COUNT_DELAY);
             (0..7).for_each(fail);
-            repeats.log_counts(Instant::now() + 2 * FIRST_COUNT);
+            repeats.log_counts(Instant::now() + 2 * FIRST_COUNT_DELAY);
             fail(7);
-            repeats.log_counts(Instant::now() + 2 * PERIOD);
+            repeats.log_counts(Instant::now() + 2 * COUNT_INTERVAL);
             fail(8);
         });
         let expected = [
@@ -213,7 +214,7 @@ mod tests {
             drop(FinalCounts(repeats.clone()));
         });
         assert_eq!(
-            lines[MOST_VARIANTS..],
+            lines[MAX_VARIANTS..],
             ["INFO more lines like this: refused why=99 count=90"]
         );
     }

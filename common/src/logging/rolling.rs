@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-pub(super) struct BySize {
+pub(super) struct SizeRollingFile {
     folder: PathBuf,
     prefix: String,
     max_size: u64,
@@ -14,7 +14,7 @@ pub(super) struct BySize {
     size: u64,
 }
 
-impl BySize {
+impl SizeRollingFile {
     /// Continues the newest existing file.
     pub(super) fn open(
         folder: &Path,
@@ -51,7 +51,7 @@ impl BySize {
     }
 }
 
-impl Write for BySize {
+impl Write for SizeRollingFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let length = line.len() as u64;
         if self.size > 0 && self.size + length > self.max_size {
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_full_file_makes_room_and_the_oldest_goes() {
         let folder = tempdir().unwrap();
-        let mut log = BySize::open(folder.path(), "x", 10, 3).unwrap();
+        let mut log = SizeRollingFile::open(folder.path(), "x", 10, 3).unwrap();
         for line in [
             "1111\n", "2222\n", "3333\n", "4444\n", "5555\n", "6666\n", "7777\n",
         ] {
@@ -127,11 +127,11 @@ mod tests {
     #[test]
     fn a_restart_goes_on_with_the_newest_file() {
         let folder = tempdir().unwrap();
-        BySize::open(folder.path(), "x", 10, 1)
+        SizeRollingFile::open(folder.path(), "x", 10, 1)
             .unwrap()
             .write_all(b"1111\n")
             .unwrap();
-        let mut log = BySize::open(folder.path(), "x", 10, 1).unwrap();
+        let mut log = SizeRollingFile::open(folder.path(), "x", 10, 1).unwrap();
         log.write_all(b"2222\n").unwrap();
         assert_eq!(files(folder.path()), [pair("x.log", "1111\n2222\n")]);
         log.write_all(b"a line longer than a file\n").unwrap();

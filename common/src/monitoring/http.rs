@@ -1,4 +1,5 @@
-//! The HTTP server for metrics and health: three pages, one request for each connection.
+//! The HTTP server for monitoring: `/metrics` (Prometheus), `/healthz` (liveness), `/readyz` (readiness) and `/masterz`
+//! (whether this broker is a master). Each connection carries one request.
 
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -10,25 +11,25 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{Shared, series};
+use super::{MonitoringState, series};
 use crate::escape::escape_line;
 use crate::http::{HttpAcceptor, Request, Response};
 
-/// Requests for metrics that wait for their answer or read it. Further ones are refused.
+/// The maximum number of `/metrics` requests in flight. Further ones are refused.
 const MAX_SCRAPES: usize = 64;
 /// Limit of a request's body in bytes. No page needs one.
 const MAX_BODY: usize = 16 * 1024;
 /// Time limit for a request and its answer.
-const WHOLE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after accepting a connection failed, for example because the process has no file descriptors left.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The runtime of all monitoring servers in this process. A frozen disk blocks the threads that serve clients, and probes must be
-/// able to say so.
+/// A dedicated runtime for all monitoring servers in this process. A hung disk can block the threads that serve
+/// clients, and health probes must still be answered then.
 pub(super) fn runtime() -> std::io::Result<&'static Runtime> {
     static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         let mut builder = Builder::new_multi_thread();
@@ -41,7 +42,7 @@ pub(super) fn runtime() -> std::io::Result<&'static Runtime> {
 /// Accepts connections until `stop`.
 pub(super) async fn serve(
     mut acceptor: HttpAcceptor,
-    shared: Arc<Shared>,
+    shared: Arc<MonitoringState>,
     stop: CancellationToken,
 ) {
     let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
@@ -56,47 +57,47 @@ pub(super) async fn serve(
                 let (shared, scrapes) = (shared.clone(), scrapes.clone());
                 // A scrape keeps its permit until its answer is written.
                 let permit = Arc::new(OnceLock::new());
-                let kept = permit.clone();
+                let held_permit = permit.clone();
                 let exchange =
                     acceptor.exchange(stream, MAX_BODY, async move |request: Request| {
                         if request.path == "/metrics" {
-                            let Ok(free) = scrapes.try_acquire_owned() else {
+                            let Ok(acquired) = scrapes.try_acquire_owned() else {
                                 return Response::text(
                                     "503 Service Unavailable",
                                     "too many requests for metrics at a time\n",
                                 );
                             };
-                            let _ = permit.set(free);
+                            let _ = permit.set(acquired);
                         }
                         answer(request, &shared).await
                     });
                 tokio::spawn(async move {
                     // A client that is too slow gets no answer. If a client disconnects, nobody needs one.
-                    let _ = tokio::time::timeout(WHOLE, exchange).await;
-                    drop(kept);
+                    let _ = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+                    drop(held_permit);
                 });
             }
             Some(Err(error)) => {
                 tracing::warn!(%error, "a connection for metrics was not accepted");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
 /// Whether the client accepts the newer format, OpenMetrics.
-fn takes_open_metrics(request: &Request) -> bool {
+fn accepts_open_metrics(request: &Request) -> bool {
     request
         .headers("Accept")
         .any(|kinds| kinds.contains(OPEN_METRICS))
 }
 
-/// How the line of a problem begins.
+/// The prefix of a problem's line in the `/readyz` response.
 fn prefix_of(problem: &Problem) -> &'static str {
     use ProblemKind::{Elections, Proxy, Registration, Replication, Sends, Server};
     match (problem.impact, problem.kind) {
         (Impact::NotReady, _) => "",
-        // These parts are degraded only while servers do not reach each other.
+        // These kinds are degraded only while servers cannot reach each other.
         (Impact::Degraded, Elections | Proxy | Registration | Replication | Sends | Server) => {
             "waiting for other servers: "
         }
@@ -105,7 +106,7 @@ fn prefix_of(problem: &Problem) -> &'static str {
     }
 }
 
-/// A line for each problem.
+/// The `/readyz` response: one line for each problem, with status 503 if the server is not ready.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
     if list.failures().next().is_none() {
@@ -123,19 +124,19 @@ fn readiness(list: &ProblemList) -> Response {
     Response::text(status, text)
 }
 
-async fn answer(request: Request, shared: &Arc<Shared>) -> Response {
+async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
     if !request.reads() {
         return Response::text("405 Method Not Allowed", "only GET is answered\n");
     }
     match request.path.as_str() {
-        "/metrics" => figures(shared.clone(), takes_open_metrics(&request)).await,
+        "/metrics" => scrape_metrics(shared.clone(), accepts_open_metrics(&request)).await,
         "/healthz" => Response::text("200 OK", "ok\n"),
-        "/masterz" if shared.subject().is_master() => Response::text("200 OK", "master\n"),
+        "/masterz" if shared.monitored().is_master() => Response::text("200 OK", "master\n"),
         "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
         "/readyz" => {
             // A check may wait for the disk.
-            let subject = shared.subject();
-            let checked = tokio::task::spawn_blocking(move || readiness(&subject.problems()));
+            let monitored = shared.monitored();
+            let checked = tokio::task::spawn_blocking(move || readiness(&monitored.problems()));
             checked.await.unwrap_or_else(|error| {
                 Response::text("500 Internal Server Error", format!("{error}\n"))
             })
@@ -147,20 +148,20 @@ async fn answer(request: Request, shared: &Arc<Shared>) -> Response {
     }
 }
 
-async fn figures(shared: Arc<Shared>, open_metrics: bool) -> Response {
-    let _turn = shared.scrape.lock().await;
-    let looking = shared.clone();
+async fn scrape_metrics(shared: Arc<MonitoringState>, open_metrics: bool) -> Response {
+    let _scrape_guard = shared.scrape_lock.lock().await;
+    let state = shared.clone();
     let written = tokio::task::spawn_blocking(move || {
         series::write(
-            looking.subject(),
-            &looking.labels,
-            looking.limit,
+            state.monitored(),
+            &state.labels,
+            state.series_limit,
             open_metrics,
         )
     });
     match written.await {
-        Ok(Ok((text, left_out))) => {
-            shared.tell(left_out);
+        Ok(Ok((text, dropped_series))) => {
+            shared.warn_of_dropped_series(dropped_series);
             let kind = if open_metrics {
                 OPEN_METRICS_1
             } else {

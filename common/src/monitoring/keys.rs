@@ -1,4 +1,4 @@
-//! Keys of monitoring, named as in brokers of RocketMQ 5.x (`BrokerConfig` of RocketMQ 5.3.3).
+//! Configuration keys for metrics and health checks, named as in `BrokerConfig` of RocketMQ 5.3.3.
 
 use crate::config::{Reading, Value};
 
@@ -6,15 +6,15 @@ use crate::config::{Reading, Value};
 pub(super) const LOOPBACK: &str = "127.0.0.1";
 
 crate::config_enum! {
-    /// What becomes of metrics.
+    /// How metrics are exported.
     pub enum Exporter {
-        /// Nothing.
+        /// Metrics are not exported.
         Disable = "DISABLE",
         /// Prometheus gets them over HTTP.
         Prom = "PROM",
-        /// RocketMQ 5.x sends them to a collector.
+        /// Not supported: RocketMQ 5.x sends metrics to an OpenTelemetry collector.
         OtlpGrpc = "OTLP_GRPC",
-        /// RocketMQ 5.x writes them to its log.
+        /// Not supported: RocketMQ 5.x writes metrics to its log.
         Log = "LOG",
     }
 }
@@ -33,8 +33,8 @@ crate::config! {
     }
 }
 
-/// Label names that are already in use.
-pub(super) const TAKEN: [&str; 37] = [
+/// The label names that built-in metrics use. `metricsLabel` must not repeat them.
+pub(super) const RESERVED_LABELS: [&str; 37] = [
     "broker_id",
     "broker_name",
     "class_name",
@@ -86,7 +86,7 @@ impl Labels {
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_label_name(name: &str) -> bool {
     !name.starts_with(|first: char| first.is_ascii_digit())
         && !name.starts_with("__")
         && !name.is_empty()
@@ -105,8 +105,8 @@ impl Value for Labels {
         for pair in pairs.filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once(':').ok_or(Self::EXPECTED)?;
             let (name, value) = (name.trim(), value.trim());
-            let twice = labels.iter().any(|(known, _)| known == name);
-            if twice || !is_name(name) || TAKEN.contains(&name) {
+            let is_duplicate = labels.iter().any(|(known, _)| known == name);
+            if is_duplicate || !is_valid_label_name(name) || RESERVED_LABELS.contains(&name) {
                 return Err(Self::EXPECTED.to_owned());
             }
             labels.push((name.to_owned(), value.to_owned()));

@@ -1,5 +1,5 @@
-//! Metrics and health of a role over HTTP: `/metrics` for Prometheus, `/healthz` (the process runs) and `/readyz`
-//! (the role is ready, or why not).
+//! Metrics and health of a server role (such as a broker or a name server) over HTTP: `/metrics` for Prometheus,
+//! `/healthz` (the process runs) and `/readyz` (the role is ready, or why not).
 //!
 //! A role implements [`Monitored`]. Its values are only read when a client requests them, so monitoring costs nothing
 //! otherwise.
@@ -28,18 +28,19 @@ pub use keys::{Exporter, Labels, MonitoringKeys};
 pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
 pub use server::Served;
 
-/// Why a role cannot do its job.
+/// A health problem: the reason why a role cannot do its job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Trouble {
-    /// In plain text.
+    /// A human-readable description.
     pub reason: String,
-    /// It lacks only other servers. They may not be started before this one is ready, so it counts as ready.
+    /// The role is only waiting for other servers. It is reported as ready, because those servers may not be started
+    /// until it is.
     pub is_waiting: bool,
 }
 
 impl Trouble {
-    /// Trouble that makes a role unready.
+    /// A problem that makes a role not ready.
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
@@ -47,7 +48,7 @@ impl Trouble {
         }
     }
 
-    /// The same, with [`Trouble::is_waiting`].
+    /// Sets [`Trouble::is_waiting`].
     #[must_use]
     pub fn waiting(self) -> Self {
         Self {
@@ -77,7 +78,8 @@ impl Trouble {
     }
 }
 
-/// Where a role is more open than its settings suggest.
+/// Warnings about settings that are less secure than they look: published example secrets, or unverified TLS
+/// certificates.
 #[must_use]
 pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec<Problem> {
     let mut list = ProblemList::default();
@@ -114,7 +116,8 @@ pub trait Monitored: Send + Sync + 'static {
         problems
     }
 
-    /// Whether it is the master of a broker set. `/masterz` tells that to balancers.
+    /// Whether the role is the master of a broker set (a master and its slaves). `/masterz` reports this to load
+    /// balancers.
     fn is_master(&self) -> bool {
         false
     }
@@ -151,7 +154,7 @@ pub struct MonitoringError {
 #[derive(Debug)]
 pub struct Monitoring {
     address: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<MonitoringState>,
     stop: CancellationToken,
 }
 
@@ -163,20 +166,20 @@ impl Drop for Monitoring {
     }
 }
 
-struct Shared {
+struct MonitoringState {
     /// `None` after the stop.
     listener: Mutex<Option<Listener>>,
-    subject: RwLock<Arc<dyn Monitored>>,
+    monitored: RwLock<Arc<dyn Monitored>>,
     labels: Vec<(String, String)>,
     /// Limit of the number of series with the same name.
-    limit: usize,
-    /// Metrics whose series exceeded the limit, as far as this was logged.
-    told: Mutex<BTreeSet<String>>,
+    series_limit: usize,
+    /// The metrics for which a warning about dropped series has been logged.
+    warned_metrics: Mutex<BTreeSet<String>>,
     /// Only one request for metrics is processed at a time, so that many cost no more than one.
-    scrape: tokio::sync::Mutex<()>,
+    scrape_lock: tokio::sync::Mutex<()>,
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for MonitoringState {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Shared").finish_non_exhaustive()
     }
@@ -191,7 +194,7 @@ impl Monitoring {
         keys: &MonitoringKeys,
         (port, tls): (u16, ServerTls),
         node: Node,
-        subject: Arc<dyn Monitored>,
+        monitored: Arc<dyn Monitored>,
     ) -> Result<Option<Self>, MonitoringError> {
         match keys.exporter {
             Exporter::Disable => return Ok(None),
@@ -208,34 +211,36 @@ impl Monitoring {
             "" => keys::LOOPBACK,
             host => host,
         };
-        let cannot = |source| MonitoringError {
+        let start_error = |source| MonitoringError {
             address: format!("{host}:{port}"),
             source,
         };
-        let listener = std::net::TcpListener::bind((host, port)).map_err(cannot)?;
-        let _runtime = http::runtime().map_err(cannot)?.enter();
-        let listener = Listener::try_from(listener).map_err(cannot)?;
-        let address = listener.local_addr().map_err(cannot)?;
+        let listener = std::net::TcpListener::bind((host, port)).map_err(start_error)?;
+        let _runtime = http::runtime().map_err(start_error)?.enter();
+        let listener = Listener::try_from(listener).map_err(start_error)?;
+        let address = listener.local_addr().map_err(start_error)?;
         let mut labels = keys.labels.list().to_vec();
-        let own = [
+        let node_labels = [
             ("cluster", node.cluster.as_deref()),
             ("node_type", Some(node.kind)),
             ("node_id", Some(&node.id)),
         ];
         labels.extend(
-            own.into_iter()
+            node_labels
+                .into_iter()
                 .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))),
         );
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(MonitoringState {
             listener: Mutex::new(Some(listener)),
-            subject: RwLock::new(subject),
+            monitored: RwLock::new(monitored),
             labels,
-            limit: keys.series_limit,
-            told: Mutex::default(),
-            scrape: tokio::sync::Mutex::new(()),
+            series_limit: keys.series_limit,
+            warned_metrics: Mutex::default(),
+            scrape_lock: tokio::sync::Mutex::new(()),
         });
         let stop = CancellationToken::new();
-        let acceptor = HttpAcceptor::new(tls).map_err(|error| cannot(io::Error::other(error)))?;
+        let acceptor =
+            HttpAcceptor::new(tls).map_err(|error| start_error(io::Error::other(error)))?;
         tracing::info!("metrics at {}://{address}/metrics", acceptor.scheme());
         tokio::spawn(http::serve(acceptor, shared.clone(), stop.clone()));
         Ok(Some(Self {
@@ -252,42 +257,47 @@ impl Monitoring {
     }
 
     /// Replaces the monitored role.
-    pub fn show(&self, subject: Arc<dyn Monitored>) {
-        *self.shared.subject.write() = subject;
+    pub fn show(&self, monitored: Arc<dyn Monitored>) {
+        *self.shared.monitored.write() = monitored;
     }
 }
 
-/// What to say of metrics that lack series, if it was not said before.
-fn warning(
-    limit: usize,
-    told: &mut BTreeSet<String>,
-    left_out: Vec<(String, u64)>,
+/// The warning for metrics whose series exceeded the limit. Skips the metrics in `warned_metrics`, and adds the others
+/// to it.
+fn dropped_series_warning(
+    series_limit: usize,
+    warned_metrics: &mut BTreeSet<String>,
+    dropped_series: Vec<(String, u64)>,
 ) -> Option<String> {
-    let new = left_out.into_iter();
+    let new = dropped_series.into_iter();
     let new: Vec<String> = new
-        .filter(|(name, _)| told.insert(name.clone()))
+        .filter(|(name, _)| warned_metrics.insert(name.clone()))
         .map(|(name, count)| format!("{count} of {name}"))
         .collect();
     (!new.is_empty()).then(|| {
         format!(
             "/metrics lacks series: {}. Each topic and group has its own, and a metric has at most \
-             metricsOtelCardinalityLimit={limit}. Set that key higher and start again, or delete topics and groups \
+             metricsOtelCardinalityLimit={series_limit}. Set that key higher and start again, or delete topics and groups \
              that nobody needs",
             new.join(", ")
         )
     })
 }
 
-impl Shared {
+impl MonitoringState {
     /// Logs once for each metric that some of its series are left out.
-    fn tell(&self, left_out: Vec<(String, u64)>) {
-        if let Some(warning) = warning(self.limit, &mut self.told.lock(), left_out) {
+    fn warn_of_dropped_series(&self, dropped_series: Vec<(String, u64)>) {
+        if let Some(warning) = dropped_series_warning(
+            self.series_limit,
+            &mut self.warned_metrics.lock(),
+            dropped_series,
+        ) {
             tracing::warn!("{warning}");
         }
     }
 
-    fn subject(&self) -> Arc<dyn Monitored> {
-        self.subject.read().clone()
+    fn monitored(&self) -> Arc<dyn Monitored> {
+        self.monitored.read().clone()
     }
 }
 
@@ -297,10 +307,10 @@ mod tests {
 
     #[test]
     fn metrics_without_all_their_series_are_named_once_with_the_remedy() {
-        let mut told = BTreeSet::new();
+        let mut warned_metrics = BTreeSet::new();
         let mut warn = |names: &[&str]| {
-            let left_out = names.iter().map(|name| ((*name).to_owned(), 2));
-            warning(3, &mut told, left_out.collect())
+            let dropped_series = names.iter().map(|name| ((*name).to_owned(), 2));
+            dropped_series_warning(3, &mut warned_metrics, dropped_series.collect())
         };
         let text = warn(&["messages_in", "messages_out"]).unwrap();
         for part in [

@@ -8,7 +8,7 @@ use crate::system;
 use super::{Series, Total};
 
 /// Writes the metrics. Leaves out what the kernel does not report.
-pub(super) fn figures(series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(series: &mut Series<'_>) -> fmt::Result {
     if let Ok(memory) = Memory::of_self() {
         let bytes = i64::try_from(memory.rss).unwrap_or(i64::MAX);
         series.one("process_resident_memory_bytes", "Resident memory", bytes)?;

@@ -1,4 +1,5 @@
-//! Writes metrics: families of series with a name, a type and labels. Limits the number of series in a family.
+//! Encodes a server's metrics for a Prometheus scrape. A family is one metric with all its labelled series. Series over
+//! a per-family limit are dropped and counted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,14 +17,14 @@ use crate::escape::escape_lines;
 
 use super::{Monitored, keys, process};
 
-/// Metrics of which series were left out, with their number.
-type LeftOut = Vec<(String, u64)>;
+/// The names of the metrics that exceeded the limit, each with the number of dropped series.
+type DroppedSeries = Vec<(String, u64)>;
 
-/// Receives the metrics of a role.
+/// The writer to which a server adds its metrics during a scrape.
 pub struct Series<'a> {
     encoder: DescriptorEncoder<'a>,
     limit: usize,
-    left_out: LeftOut,
+    dropped_series: DroppedSeries,
 }
 
 /// A value of a series: `u64` is a counter, `i64` and `f64` are gauges.
@@ -74,7 +75,8 @@ impl Figure for Total {
     }
 }
 
-/// A value with the label `quantile`, which a gauge must not have. The encoder has no summaries, so it has no type.
+/// A value with the label `quantile`. It is untyped, because a gauge must not have that label and the encoder does not
+/// support summaries.
 #[derive(Debug, Clone, Copy)]
 pub struct Quantile(pub f64);
 
@@ -86,12 +88,12 @@ impl Figure for Quantile {
     }
 }
 
-/// Counts of values by size.
+/// A Prometheus histogram.
 #[derive(Debug, Clone)]
 pub struct Histogram {
     /// Sum of all values.
     pub sum: f64,
-    /// Upper end of each class and the number of values in it, not cumulative. The last end is infinite.
+    /// The buckets: each has its upper bound and its count, which is not cumulative. The last bound is infinite.
     pub classes: Vec<(f64, u64)>,
 }
 
@@ -108,10 +110,10 @@ impl Figure for Histogram {
 pub struct Family<'s, F> {
     name: &'s str,
     encoder: MetricEncoder<'s>,
-    room: usize,
-    beyond: u64,
-    left_out: &'s mut LeftOut,
-    figure: std::marker::PhantomData<fn(F)>,
+    remaining: usize,
+    dropped: u64,
+    dropped_series: &'s mut DroppedSeries,
+    sample: std::marker::PhantomData<fn(F)>,
 }
 
 impl Series<'_> {
@@ -127,14 +129,14 @@ impl Series<'_> {
         Ok(Family {
             name,
             encoder: self.encoder.encode_descriptor(name, help, None, F::TYPE)?,
-            room: self.limit,
-            beyond: 0,
-            left_out: &mut self.left_out,
-            figure: std::marker::PhantomData,
+            remaining: self.limit,
+            dropped: 0,
+            dropped_series: &mut self.dropped_series,
+            sample: std::marker::PhantomData,
         })
     }
 
-    fn health(&mut self, list: &ProblemList) -> fmt::Result {
+    fn write_health(&mut self, list: &ProblemList) -> fmt::Result {
         let help = "1 while this server can do its job; /readyz says why not";
         self.one(
             "minimq_healthy",
@@ -165,8 +167,8 @@ impl Series<'_> {
     ///
     /// # Errors
     /// Writing failed.
-    pub fn one<F: Figure>(&mut self, name: &str, help: &str, figure: F) -> fmt::Result {
-        self.family(name, help)?.add([], figure)
+    pub fn one<F: Figure>(&mut self, name: &str, help: &str, sample: F) -> fmt::Result {
+        self.family(name, help)?.add([], sample)
     }
 }
 
@@ -175,85 +177,90 @@ impl<F: Figure> Family<'_, F> {
     ///
     /// # Errors
     /// Writing failed.
-    pub fn add<const N: usize>(&mut self, labels: [(&str, &str); N], figure: F) -> fmt::Result {
-        debug_assert!(labels.iter().all(|(name, _)| keys::TAKEN.contains(name)));
-        if self.room == 0 {
-            self.beyond += 1;
+    pub fn add<const N: usize>(&mut self, labels: [(&str, &str); N], sample: F) -> fmt::Result {
+        debug_assert!(
+            labels
+                .iter()
+                .all(|(name, _)| keys::RESERVED_LABELS.contains(name))
+        );
+        if self.remaining == 0 {
+            self.dropped += 1;
             return Ok(());
         }
-        self.room -= 1;
+        self.remaining -= 1;
         if N == 0 {
-            return figure.encode(&mut self.encoder);
+            return sample.encode(&mut self.encoder);
         }
         // The encoder escapes line feeds, but no other control character.
         let labels = labels.map(|(name, value)| (name, escape_lines(value)));
-        figure.encode(&mut self.encoder.encode_family(&labels)?)
+        sample.encode(&mut self.encoder.encode_family(&labels)?)
     }
 }
 
 impl<F> Drop for Family<'_, F> {
     fn drop(&mut self) {
-        if self.beyond > 0 {
-            self.left_out.push((self.name.to_owned(), self.beyond));
+        if self.dropped > 0 {
+            self.dropped_series
+                .push((self.name.to_owned(), self.dropped));
         }
     }
 }
 
-/// Implements the interface of the `prometheus-client` library.
-struct Look {
-    subject: Arc<dyn Monitored>,
+/// Adapts a `Monitored` server to the `Collector` trait of `prometheus-client`, for one scrape.
+struct ScrapeCollector {
+    monitored: Arc<dyn Monitored>,
     limit: usize,
-    left_out: Arc<Mutex<LeftOut>>,
+    dropped_series: Arc<Mutex<DroppedSeries>>,
 }
 
-impl fmt::Debug for Look {
+impl fmt::Debug for ScrapeCollector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Look").finish_non_exhaustive()
     }
 }
 
-impl Collector for Look {
+impl Collector for ScrapeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut series = Series {
             encoder,
             limit: self.limit,
-            left_out: LeftOut::new(),
+            dropped_series: DroppedSeries::new(),
         };
-        series.health(&self.subject.problems())?;
-        self.subject.figures(&mut series)?;
-        process::figures(&mut series)?;
-        let left_out = std::mem::take(&mut series.left_out);
+        series.write_health(&self.monitored.problems())?;
+        self.monitored.figures(&mut series)?;
+        process::write_metrics(&mut series)?;
+        let dropped_series = std::mem::take(&mut series.dropped_series);
         let mut family = series.family(
             "minimq_metrics_series_left_out",
             "Series beyond metricsOtelCardinalityLimit",
         )?;
-        for (name, count) in &left_out {
+        for (name, count) in &dropped_series {
             family.add(
                 [("metric", name)],
                 i64::try_from(*count).unwrap_or(i64::MAX),
             )?;
         }
         drop(family);
-        *self.left_out.lock() = left_out;
+        *self.dropped_series.lock() = dropped_series;
         Ok(())
     }
 }
 
 /// The text of all metrics, and the metrics of which series were left out.
 pub(super) fn write(
-    subject: Arc<dyn Monitored>,
+    monitored: Arc<dyn Monitored>,
     labels: &[(String, String)],
     limit: usize,
     open_metrics: bool,
-) -> Result<(String, LeftOut), fmt::Error> {
+) -> Result<(String, DroppedSeries), fmt::Error> {
     let labels = labels.iter().cloned();
     let labels = labels.map(|(name, value)| (Cow::Owned(name), Cow::Owned(value)));
     let mut registry = Registry::with_labels(labels);
-    let left_out = Arc::new(Mutex::default());
-    registry.register_collector(Box::new(Look {
-        subject,
+    let dropped_series = Arc::new(Mutex::default());
+    registry.register_collector(Box::new(ScrapeCollector {
+        monitored,
         limit,
-        left_out: left_out.clone(),
+        dropped_series: dropped_series.clone(),
     }));
     let mut text = String::new();
     if open_metrics {
@@ -261,8 +268,8 @@ pub(super) fn write(
     } else {
         prometheus_client::encoding::prometheus_text::encode(&mut text, &registry)?;
     }
-    let left_out = std::mem::take(&mut *left_out.lock());
-    Ok((text, left_out))
+    let dropped_series = std::mem::take(&mut *dropped_series.lock());
+    Ok((text, dropped_series))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Monitoring of a role behind a server: its own metrics, and how long its requests take.
+//! Monitoring of a role (such as a broker or a name server) that handles the requests of a remoting `Server`: adds
+//! request latencies to the role's own metrics.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,7 @@ use super::{
     Histogram, Monitored, Monitoring, MonitoringError, MonitoringKeys, Node, Series, Trouble,
 };
 
-/// A role behind a server. It may end while a request for metrics is still processed.
+/// A role with the request latencies of its server. The reference is weak, because the role may stop during a scrape.
 pub struct Served<R> {
     role: Weak<R>,
     latencies: Arc<Latencies>,
@@ -90,18 +91,18 @@ impl Series<'_> {
     ///
     /// # Errors
     /// Writing failed.
-    pub fn requests(&mut self, all: &[LatencyRow]) -> fmt::Result {
+    pub fn requests(&mut self, rows: &[LatencyRow]) -> fmt::Result {
         let name = "rocketmq_rpc_latency_milliseconds";
         let mut family = self.family(name, "How long requests took until they were answered")?;
-        for (labels, classes, sum) in all {
+        for (labels, buckets, sum) in rows {
             let labels = labels
                 .each_ref()
                 .map(|(name, value)| (*name, value.as_str()));
-            let times = Histogram {
+            let histogram = Histogram {
                 sum: *sum,
-                classes: classes.clone(),
+                classes: buckets.clone(),
             };
-            family.add(labels, times)?;
+            family.add(labels, histogram)?;
         }
         Ok(())
     }
