@@ -1,5 +1,8 @@
-//! ABI 1 between host and filter modules: names, selectors and error codes. Selectors and imports may be added to ABI 1: a
-//! server refuses a module with an import that it does not know, and names it. A changed meaning needs a new marker.
+//! Version 1 of the ABI between the filter server (the host) and WebAssembly message filters (the guests): export and
+//! import names, error codes, and selectors, which tell the host functions `text` and `number` what to return.
+//!
+//! Selectors and imports may be added within ABI 1, since a server refuses a module with an unknown import and names
+//! that import. Changing a meaning needs a new `MARKER`.
 
 use std::ops::Range;
 
@@ -8,9 +11,9 @@ pub const MARKER: &str = "minimq_filter_abi_1";
 /// The export that is called for each message: `() -> i32`. 1 keeps the message, 0 drops it, a negative value is an
 /// error of the filter.
 pub const FILTER: &str = "filter";
-/// Exports of type `() -> ()` that initialise the runtime of the module's language. `_initialize` is the one of a
-/// WASI reactor, as Go, Emscripten and C++ make it. `__wasm_call_ctors` is made by the linker, and `_initialize`
-/// calls it. Only the first one that exists is called, before any other export.
+/// Exports of type `() -> ()` that initialise the runtime of the module's language. Go, Emscripten and C++ emit
+/// `_initialize` for a WASI reactor. The linker generates `__wasm_call_ctors`, which `_initialize` calls. The host
+/// calls only the first of them that exists, before any other export.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
 /// An optional export that is called once for each instance: `() -> i32`. After a negative value the instance is not
 /// used.
@@ -35,7 +38,8 @@ pub const FUNCTIONS: [(&str, usize, bool); 9] = [
     ("log", 3, false),
 ];
 
-/// As [`FUNCTIONS`]. These read the parameters of a deployed filter, in the way in which the first three there read properties.
+/// Host functions, listed as in [`FUNCTIONS`], that read the parameters which an operator has set for a deployed
+/// filter. They work like `property`, `property_i64` and `property_f64`.
 const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter", 4, true),
     ("parameter_i64", 3, true),
@@ -46,7 +50,7 @@ const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
 pub(crate) const WARN: i32 = 1;
 pub(crate) const INFO: i32 = 2;
 /// The level of `log` for the text of a panic. If the filter then traps, the text is the reason.
-pub(crate) const LAST_WORDS: i32 = -1;
+pub(crate) const PANIC_TEXT: i32 = -1;
 /// The level of `log` for the text of an error. It is not logged. If the same call of `filter` or `init` returns a
 /// negative value, the text is the reason.
 pub(crate) const ERROR_TEXT: i32 = -2;
@@ -56,7 +60,7 @@ pub(crate) const MAX_TEXT: usize = 1024;
 /// The result of a filter whose error has only a text.
 pub(crate) const NO_CODE: i32 = -100;
 /// The results that stand for the author's codes 1 to 1,000,000, counted down from [`NO_CODE`].
-pub(crate) const OWN_CODES: Range<i32> = NO_CODE - 1_000_000..NO_CODE;
+pub(crate) const CUSTOM_ERROR_CODES: Range<i32> = NO_CODE - 1_000_000..NO_CODE;
 
 pub(crate) fn level_name(level: i32) -> &'static str {
     ["ERROR", "WARN", "INFO", "DEBUG"][level.clamp(0, 3) as usize]
@@ -70,19 +74,20 @@ pub(crate) fn reads_parameters(import: &str) -> bool {
     PARAMETER_FUNCTIONS.iter().any(|(name, ..)| *name == import)
 }
 
-/// `number` tells the lengths of the body and of the record.
+/// Whether the result of this import can depend on the message body. `number` can return the lengths of the body and of
+/// the record.
 pub(crate) fn reads_body(import: &str) -> bool {
     matches!(import, "body" | "number")
 }
 
-/// All imports that a filter may have, for messages.
-pub(crate) fn imports() -> String {
+/// Lists all imports that a filter may have, for error messages.
+pub(crate) fn allowed_imports_text() -> String {
     let list = |functions: &[(&str, usize, bool)]| {
         Vec::from_iter(functions.iter().map(|(name, ..)| format!("{HOST}.{name}"))).join(", ")
     };
-    let (usual, parameters) = (list(&FUNCTIONS), list(&PARAMETER_FUNCTIONS));
+    let (message_functions, parameters) = (list(&FUNCTIONS), list(&PARAMETER_FUNCTIONS));
     format!(
-        "{usual} and {}.{}, and also {parameters} and the functions of WASI preview 1",
+        "{message_functions} and {}.{}, and also {parameters} and the functions of WASI preview 1",
         ABORT.0, ABORT.1
     )
 }
@@ -95,7 +100,7 @@ pub const BAD_POINTER: i32 = -2;
 pub const NOT_A_NUMBER: i32 = -3;
 /// The selector is unknown.
 pub const UNKNOWN_SELECTOR: i32 = -4;
-/// The compressed body is damaged, or too large when decompressed.
+/// The compressed body is corrupt, or too large when decompressed.
 pub const BODY_NOT_DECODABLE: i32 = -5;
 
 /// Selectors of `text`.

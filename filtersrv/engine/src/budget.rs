@@ -1,4 +1,4 @@
-//! Limits for all instances of an engine together: their number, and the bytes of their memories.
+//! Limits the number and the total linear memory of all WebAssembly filter instances of one engine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,25 +35,25 @@ impl Budget {
     }
 }
 
-fn take(counter: &AtomicUsize, amount: usize, limit: usize) -> bool {
+fn try_add(counter: &AtomicUsize, amount: usize, limit: usize) -> bool {
     counter
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |held| {
-            held.checked_add(amount).filter(|sum| *sum <= limit)
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+            used.checked_add(amount).filter(|sum| *sum <= limit)
         })
         .is_ok()
 }
 
-/// The part of the budget that one instance uses. Returned when it is dropped.
+/// The part of the budget that one instance uses. Released on drop.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct Reservation {
     budget: Arc<Budget>,
     memory: usize,
 }
 
-impl Share {
-    /// Reserves a place for one more instance, still without memory.
-    pub(crate) fn take(budget: &Arc<Budget>) -> Option<Self> {
-        take(&budget.instances, 1, budget.max_instances).then(|| Self {
+impl Reservation {
+    /// Reserves one instance, without memory yet. Returns `None` at the instance limit.
+    pub(crate) fn acquire(budget: &Arc<Budget>) -> Option<Self> {
+        try_add(&budget.instances, 1, budget.max_instances).then(|| Self {
             budget: budget.clone(),
             memory: 0,
         })
@@ -61,19 +61,19 @@ impl Share {
 
     /// Reserves `bytes` for this instance's memory. Returns `false` if all instances together would exceed the limit.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
-        let more = bytes.saturating_sub(self.memory);
-        let taken = take(&self.budget.memory, more, self.budget.max_memory);
-        if taken {
-            self.memory += more;
+        let additional = bytes.saturating_sub(self.memory);
+        let reserved = try_add(&self.budget.memory, additional, self.budget.max_memory);
+        if reserved {
+            self.memory += additional;
         }
-        taken
+        reserved
     }
 
-    /// Returns what was reserved beyond `bytes`.
+    /// Releases the reserved memory beyond `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        let less = self.memory.saturating_sub(bytes);
-        self.budget.memory.fetch_sub(less, Ordering::Relaxed);
-        self.memory -= less;
+        let released = self.memory.saturating_sub(bytes);
+        self.budget.memory.fetch_sub(released, Ordering::Relaxed);
+        self.memory -= released;
     }
 
     /// Bytes of this instance's memory.
@@ -82,7 +82,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.memory.fetch_sub(self.memory, Ordering::Relaxed);
         self.budget.instances.fetch_sub(1, Ordering::Relaxed);
@@ -96,15 +96,15 @@ mod tests {
     #[test]
     fn instances_and_memory_are_bounded_and_given_back() {
         let budget = Budget::new(2, 100);
-        let mut first = Share::take(&budget).unwrap();
-        let mut second = Share::take(&budget).unwrap();
-        assert!(Share::take(&budget).is_none());
+        let mut first = Reservation::acquire(&budget).unwrap();
+        let mut second = Reservation::acquire(&budget).unwrap();
+        assert!(Reservation::acquire(&budget).is_none());
         assert!(first.grow_to(60));
         assert!(!second.grow_to(41));
         assert!(second.grow_to(40));
         assert_eq!((budget.instances(), budget.memory()), (2, 100));
         drop(first);
         assert_eq!((budget.instances(), budget.memory()), (1, 40));
-        assert!(Share::take(&budget).unwrap().grow_to(60));
+        assert!(Reservation::acquire(&budget).unwrap().grow_to(60));
     }
 }

@@ -7,7 +7,8 @@ use crate::filter::Filter;
 use crate::instance::Instance;
 
 impl Filter {
-    /// As [`Filter::instantiate_in`], for a filter that is not deployed.
+    /// Like [`Filter::instantiate_in`] without a `Deployment`: for a filter that a consumer has uploaded, which has no
+    /// parameters.
     pub fn instantiate(
         self: &Arc<Self>,
         context: FilterContext,

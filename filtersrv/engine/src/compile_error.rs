@@ -1,4 +1,4 @@
-//! Why a module is refused.
+//! The reasons why the engine refuses an uploaded WebAssembly filter module.
 
 use crate::abi;
 
@@ -30,7 +30,7 @@ pub enum CompileError {
         /// Byte offset in the binary form.
         at: usize,
     },
-    /// It uses a feature of WebAssembly that filters may not use.
+    /// The module uses a WebAssembly feature that filters may not use.
     #[error("the module uses {feature}, which filters may not use")]
     Feature {
         /// The feature's name.
@@ -39,10 +39,10 @@ pub enum CompileError {
     /// A component instead of a core module.
     #[error("this is a component; a filter is a core module (build for wasm32-unknown-unknown)")]
     Component,
-    /// It imports something other than the host's functions.
+    /// The module imports something other than the host's functions.
     #[error(
         "import {module}.{name} is not allowed; a filter may import {}",
-        abi::imports()
+        abi::allowed_imports_text()
     )]
     ForbiddenImport {
         /// The import's module.
@@ -50,14 +50,14 @@ pub enum CompileError {
         /// The import's name.
         name: String,
     },
-    /// It imports a host function with a wrong type.
+    /// The module imports a host function with a wrong type.
     #[error("import {module}.{name} must be a function {expected}")]
     ImportType {
         /// The import's module.
         module: String,
         /// The import's name.
         name: String,
-        /// Its form.
+        /// The expected signature.
         expected: String,
     },
     /// An export is missing or has a wrong type.
@@ -66,7 +66,7 @@ pub enum CompileError {
         /// The required export.
         expected: &'static str,
     },
-    /// It exceeds a limit for memory, table or functions.
+    /// The module exceeds a limit for memory, table or functions.
     #[error("{what}: {value}, at most {limit} is accepted")]
     Limit {
         /// What is limited, with its unit.
@@ -76,13 +76,13 @@ pub enum CompileError {
         /// The limit.
         limit: u64,
     },
-    /// The compiler refused it.
+    /// Wasmtime could not compile the module.
     #[error("the module does not compile: {0}")]
     Compiler(String),
-    /// It cannot be tested now, but perhaps later.
+    /// The module cannot be checked now, for example at the instance limit. A later upload may succeed.
     #[error("{0}; upload again later")]
     Busy(String),
-    /// The start function or `init` failed in the test.
+    /// The start function or `init` failed in the test instance that is created after compiling.
     #[error("the module does not start: {0}")]
     Start(String),
 }
@@ -94,7 +94,7 @@ pub(crate) fn invalid(error: &wasmparser::BinaryReaderError) -> CompileError {
     }
 }
 
-pub(crate) fn within(what: &'static str, value: u64, limit: u64) -> Result<(), CompileError> {
+pub(crate) fn check_limit(what: &'static str, value: u64, limit: u64) -> Result<(), CompileError> {
     if value > limit {
         return Err(CompileError::Limit { what, value, limit });
     }

@@ -1,4 +1,4 @@
-//! The limits of an engine.
+//! The size, memory and time limits of the engine that runs WebAssembly message filters.
 
 use std::time::Duration;
 
@@ -10,22 +10,23 @@ pub struct EngineConfig {
     /// Largest module in binary form. Also limits the effort to compile it: about one instruction for each byte,
     /// including the values that calls and branches pass.
     pub max_module_size: usize,
-    /// Most functions of a module.
+    /// The maximum number of functions in a module.
     pub max_functions: usize,
-    /// Longest code of one function.
+    /// The maximum code size of one function.
     pub max_function_size: usize,
-    /// Largest memory of an instance. A filter gets it once more for each 256 KiB of a body that it reads.
+    /// The maximum memory of an instance. The limit grows by this amount for every 256 KiB of the message body that the
+    /// filter reads.
     pub max_memory: usize,
     /// Largest table of an instance.
     pub max_table_elements: usize,
-    /// Most instances at one time.
+    /// The maximum number of live instances.
     pub max_instances: usize,
     /// Largest sum of all instances' memories.
     pub max_total_memory: usize,
     /// Largest body after decompression.
     pub max_body_size: usize,
-    /// Processor time that a filter may use for one message, and once more for each 64 KiB of the body that it reads.
-    /// Decompressing the body does not count.
+    /// The CPU time that a filter may use for one message. The limit grows by this amount for every 64 KiB of the body
+    /// that the filter reads. Decompressing the body does not count.
     pub message_timeout: Duration,
     /// Processor time that the start function, `_initialize` and `init` may use together.
     pub start_timeout: Duration,

@@ -1,4 +1,5 @@
-//! What a filter is told, and how it can fail.
+//! The subscription details that a WebAssembly message filter can read, and the errors of starting and running a filter
+//! instance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ pub struct FilterContext {
     pub topic: Arc<str>,
     /// Consumer group.
     pub group: Arc<str>,
-    /// Class name of the subscription.
+    /// The filter's name in the subscription. RocketMQ calls it a class name, because its filters are Java classes.
     pub class_name: Arc<str>,
 }
 

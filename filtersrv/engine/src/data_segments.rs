@@ -1,16 +1,16 @@
-//! Joins the data segments of a module. Go writes tens of thousands, and wasmtime compiles code for each one, which takes longer
-//! than compiling all functions.
+//! Merges the data segments of a WebAssembly module into one before compilation. The Go compiler emits tens of
+//! thousands of segments, and wasmtime compiles code for each, which takes longer than compiling all functions.
 
 use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
 
-/// Fewer segments cost too little to matter.
+/// Modules with fewer segments are left unchanged.
 const MIN_SEGMENTS: u32 = 100;
 const DATA_SECTION: u8 = 11;
 /// The start of a data section: one segment, active, at `i32.const 0`.
 const ONE_SEGMENT_AT_ZERO: [u8; 5] = [1, 0, 0x41, 0, 0x0b];
 
 /// An equivalent of a valid module, with one data segment. `None` if the module should stay as it is.
-pub(crate) fn joined(module: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
     let mut section_start = 0;
     for payload in Parser::new(0).parse_all(module) {
         match payload.ok()? {
@@ -59,7 +59,7 @@ fn memory_image(segments: DataSectionReader<'_>, max_len: usize) -> Option<Vec<u
     Some(image)
 }
 
-/// The length is in LEB128.
+/// Appends the length of `bytes` in LEB128, and then `bytes`.
 fn append_with_length(out: &mut Vec<u8>, bytes: &[u8]) {
     let mut length = bytes.len();
     while length >= 0x80 {

@@ -1,4 +1,6 @@
-//! What the instances of a deployed filter share: its parameters, and its last log lines.
+//! The state shared by all instances of a deployed filter: its parameters and its latest log lines. A deployed filter
+//! is a WebAssembly module that an operator has attached to a consumer group, as opposed to one that a consumer
+//! uploads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,15 +9,16 @@ use parking_lot::Mutex;
 
 use crate::observer::Observer;
 
-/// Log lines that are kept until somebody takes them.
-const LINES: usize = 20;
+/// Older log lines are discarded if `take_lines` has not collected them.
+const MAX_BUFFERED_LINES: usize = 20;
 
-/// The surroundings of a filter that is attached to a group.
+/// The parameters and buffered log lines of a filter that is attached to a group.
 #[derive(Debug)]
 pub struct Deployment {
     parameters: BTreeMap<String, String>,
     lines: Mutex<VecDeque<String>>,
-    /// Only in a trial. It gets the log lines instead of `lines` and the log.
+    /// Set only during a test run of the filter. The observer then receives the log lines, instead of `lines` and the
+    /// server's log.
     pub(crate) observer: Option<Arc<Observer>>,
 }
 
@@ -23,7 +26,7 @@ pub struct Deployment {
 impl std::panic::UnwindSafe for Deployment {}
 
 impl Deployment {
-    /// With these parameters, by name.
+    /// Creates a deployment with these parameter values, keyed by name.
     pub fn new(parameters: BTreeMap<String, String>) -> Self {
         let lines = Mutex::default();
         Self {
@@ -49,7 +52,7 @@ impl Deployment {
 
     pub(crate) fn log(&self, line: String) {
         let mut lines = self.lines.lock();
-        if lines.len() == LINES {
+        if lines.len() == MAX_BUFFERED_LINES {
             lines.pop_front();
         }
         lines.push_back(line);

@@ -1,10 +1,11 @@
-//! Estimates how long compiling a module will take, before it is compiled. Compiling cannot be interrupted, and a few
-//! bytes may stand for thousands of instructions, for example a call that passes hundreds of values, or locals that
-//! are used inside of many nested loops. Without this limit a module of 20 KB can take minutes and gigabytes.
+//! Estimates the cost of compiling a WebAssembly module, and rejects modules that would cost too much. Compiling cannot
+//! be interrupted, and a few bytes may expand to thousands of instructions: for example a call that passes hundreds of
+//! values, or locals used inside many nested loops. Without this limit, a module of 20 KB can take minutes and
+//! gigabytes.
 
 use wasmparser::{BlockType, CompositeInnerType, FunctionBody, Operator, Parser, Payload, TypeRef};
 
-use crate::compile_error::{CompileError, invalid, within};
+use crate::compile_error::{CompileError, check_limit, invalid};
 use crate::config::EngineConfig;
 
 /// Numbers of parameters and results.
@@ -14,15 +15,15 @@ type Arity = (u64, u64);
 /// around the use of a local. A module may cost one unit for each byte of the largest allowed module, a function two
 /// units for each byte of the largest allowed function.
 pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
-    let (mut code, mut next, mut sum) = (Code::default(), 0, 0);
-    let for_one = 2 * config.max_function_size as u64;
-    let for_all = config.max_module_size as u64;
+    let (mut signatures, mut function_index, mut sum) = (Signatures::default(), 0, 0);
+    let function_limit = 2 * config.max_function_size as u64;
+    let module_limit = config.max_module_size as u64;
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {
             Payload::TypeSection(section) => {
                 for group in section {
                     for kind in group.map_err(|error| invalid(&error))?.into_types() {
-                        code.types.push(match kind.composite_type.inner {
+                        signatures.types.push(match kind.composite_type.inner {
                             CompositeInnerType::Func(function) => (
                                 function.params().len() as u64,
                                 function.results().len() as u64,
@@ -35,23 +36,25 @@ pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileE
             Payload::ImportSection(section) => {
                 for import in section.into_imports() {
                     if let TypeRef::Func(kind) = import.map_err(|error| invalid(&error))?.ty {
-                        code.functions.push(kind);
+                        signatures.functions.push(kind);
                     }
                 }
             }
             Payload::FunctionSection(section) => {
-                next = code.functions.len();
+                function_index = signatures.functions.len();
                 for kind in section {
-                    code.functions.push(kind.map_err(|error| invalid(&error))?);
+                    signatures
+                        .functions
+                        .push(kind.map_err(|error| invalid(&error))?);
                 }
             }
             Payload::CodeSectionEntry(body) => {
-                let effort = code
-                    .effort(next, &body, for_one)
+                let effort = signatures
+                    .function_effort(function_index, &body, function_limit)
                     .map_err(|error| invalid(&error))?;
-                (next, sum) = (next + 1, sum + effort);
-                within("effort to compile one function", effort, for_one)?;
-                within("effort to compile the module", sum, for_all)?;
+                (function_index, sum) = (function_index + 1, sum + effort);
+                check_limit("effort to compile one function", effort, function_limit)?;
+                check_limit("effort to compile the module", sum, module_limit)?;
             }
             _ => {}
         }
@@ -59,9 +62,9 @@ pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileE
     Ok(())
 }
 
-/// What has been read of the module so far.
+/// The arity of each type, and the type index of each function, as read so far.
 #[derive(Debug, Default)]
-struct Code {
+struct Signatures {
     types: Vec<Arity>,
     functions: Vec<u32>,
 }
@@ -72,32 +75,32 @@ struct Label {
     is_loop: bool,
 }
 
-impl Code {
-    fn of_type(&self, kind: u32) -> Arity {
+impl Signatures {
+    fn type_arity(&self, kind: u32) -> Arity {
         self.types.get(kind as usize).copied().unwrap_or_default()
     }
 
-    fn of_function(&self, index: usize) -> Arity {
+    fn function_arity(&self, index: usize) -> Arity {
         let kind = self.functions.get(index).copied();
-        kind.map(|kind| self.of_type(kind)).unwrap_or_default()
+        kind.map(|kind| self.type_arity(kind)).unwrap_or_default()
     }
 
-    fn of_block(&self, kind: BlockType) -> Arity {
+    fn block_arity(&self, kind: BlockType) -> Arity {
         match kind {
             BlockType::Empty => (0, 0),
             BlockType::Type(_) => (0, 1),
-            BlockType::FuncType(kind) => self.of_type(kind),
+            BlockType::FuncType(kind) => self.type_arity(kind),
         }
     }
 
     /// The cost of a function. Stops counting beyond `limit`.
-    fn effort(
+    fn function_effort(
         &self,
         index: usize,
         body: &FunctionBody<'_>,
         limit: u64,
     ) -> Result<u64, wasmparser::BinaryReaderError> {
-        let (parameters, results) = self.of_function(index);
+        let (parameters, results) = self.function_arity(index);
         let mut locals = parameters;
         for local in body.get_locals_reader()? {
             locals += u64::from(local?.0);
@@ -106,28 +109,28 @@ impl Code {
             values: results,
             is_loop: false,
         }];
-        let (mut effort, mut loops, mut blocks, mut uses) = (locals, 0, 1, 0);
+        let (mut effort, mut loop_depth, mut blocks, mut local_uses) = (locals, 0, 1, 0);
         for operator in body.get_operators_reader()? {
-            let carried = |depth: u32| {
-                let place = labels.len().checked_sub(depth as usize + 1);
-                place
-                    .and_then(|place| labels.get(place))
+            let branch_values = |depth: u32| {
+                let position = labels.len().checked_sub(depth as usize + 1);
+                position
+                    .and_then(|position| labels.get(position))
                     .map_or(0, |label| label.values)
             };
             effort += 1 + match operator? {
                 Operator::LocalGet { .. }
                 | Operator::LocalSet { .. }
                 | Operator::LocalTee { .. } => {
-                    uses += 1;
-                    loops
+                    local_uses += 1;
+                    loop_depth
                 }
                 Operator::Call { function_index } => {
-                    passed(self.of_function(function_index as usize))
+                    call_cost(self.function_arity(function_index as usize))
                 }
-                Operator::CallIndirect { type_index, .. } => passed(self.of_type(type_index)),
+                Operator::CallIndirect { type_index, .. } => call_cost(self.type_arity(type_index)),
                 Operator::Block { blockty } | Operator::If { blockty } => {
                     blocks += 1;
-                    let arity = self.of_block(blockty);
+                    let arity = self.block_arity(blockty);
                     labels.push(Label {
                         values: arity.1,
                         is_loop: false,
@@ -135,8 +138,8 @@ impl Code {
                     arity.0 + arity.1
                 }
                 Operator::Loop { blockty } => {
-                    (blocks, loops) = (blocks + 1, loops + 1);
-                    let arity = self.of_block(blockty);
+                    (blocks, loop_depth) = (blocks + 1, loop_depth + 1);
+                    let arity = self.block_arity(blockty);
                     labels.push(Label {
                         values: arity.0,
                         is_loop: true,
@@ -145,7 +148,7 @@ impl Code {
                 }
                 Operator::End => {
                     if labels.pop().is_some_and(|label| label.is_loop) {
-                        loops -= 1;
+                        loop_depth -= 1;
                     }
                     0
                 }
@@ -155,11 +158,11 @@ impl Code {
                 }
                 Operator::Br { relative_depth } | Operator::BrIf { relative_depth } => {
                     blocks += 1;
-                    carried(relative_depth)
+                    branch_values(relative_depth)
                 }
                 Operator::BrTable { targets } => {
                     blocks += 1;
-                    let each = 1 + carried(targets.default());
+                    let each = 1 + branch_values(targets.default());
                     u64::from(targets.len()) * each
                 }
                 Operator::Return => results,
@@ -170,11 +173,11 @@ impl Code {
             }
         }
         // Where branches meet, each local in use may need a new value.
-        Ok(effort + locals.min(uses) * blocks / 16)
+        Ok(effort + locals.min(local_uses) * blocks / 16)
     }
 }
 
 /// The cost of the values that a call passes.
-fn passed((parameters, results): Arity) -> u64 {
+fn call_cost((parameters, results): Arity) -> u64 {
     2 * (parameters + results)
 }

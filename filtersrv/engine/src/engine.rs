@@ -1,4 +1,5 @@
-//! The engine: compiled filters by the hash of their upload, and the limits for all of them.
+//! `Engine`: validates and compiles uploaded WebAssembly message filters with wasmtime, caches them by the hash of the
+//! upload, and holds the limits that all filters share.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -10,20 +11,20 @@ use crate::budget::Budget;
 use crate::compile_error::CompileError;
 use crate::config::EngineConfig;
 use crate::context::{Failure, FilterContext, InstanceError};
-use crate::filter::{Filter, FilterHash, Shared};
+use crate::filter::{EngineState, Filter, FilterHash};
 use crate::host::{self, LogLimit};
 use crate::instance::Instance;
 use crate::ticker::Ticker;
 use crate::{abi, data_segments, module, wasi};
 
-/// Compiles filters and finds them again. Cheap to clone; all clones share their filters and limits.
+/// Compiles and caches filters. Cheap to clone; all clones share their filters and limits.
 #[derive(Clone)]
 pub struct Engine {
-    shared: Arc<Shared>,
+    shared: Arc<EngineState>,
 }
 
 impl Engine {
-    /// Starts the engine and its ticker thread.
+    /// Starts the engine, and the thread that advances wasmtime's epoch to enforce time limits.
     pub fn new(config: EngineConfig) -> Result<Self, CompileError> {
         let failed = |error: &dyn fmt::Display| CompileError::Compiler(error.to_string());
         let mut settings = Config::new();
@@ -42,7 +43,8 @@ impl Engine {
             // A copy-on-write image of a module's data needs a file descriptor for each module. Instances are created
             // too rarely to justify that.
             .memory_init_cow(false);
-        // Each instance reserves 4 GiB of addresses, which spares its code the checks of bounds. `ulimit -v` forbids that.
+        // By default each instance reserves 4 GiB of address space, which avoids bounds checks. That is not possible
+        // under `ulimit -v`.
         if rustix::process::getrlimit(rustix::process::Resource::As)
             .current
             .is_some()
@@ -60,7 +62,7 @@ impl Engine {
         let ticker = Ticker::start(move || clock.increment_epoch()).map_err(|e| failed(&e))?;
         let budget = Budget::new(config.max_instances, config.max_total_memory);
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(EngineState {
                 config,
                 wasm,
                 linker,
@@ -99,30 +101,30 @@ impl Engine {
         if let Some(filter) = self.find(&hash) {
             return Ok(filter);
         }
-        let binary = module::binary(upload, &self.shared.config)?;
+        let binary = module::to_binary(upload, &self.shared.config)?;
         module::validate(&binary, &self.shared.config)?;
-        let compiler = |error: wasmtime::Error| CompileError::Compiler(format!("{error:#}"));
-        let joined = data_segments::joined(&binary);
+        let compiler_error = |error: wasmtime::Error| CompileError::Compiler(format!("{error:#}"));
+        let joined = data_segments::merge_segments(&binary);
         let module = Module::from_binary(&self.shared.wasm, joined.as_deref().unwrap_or(&binary))
-            .map_err(compiler)?;
-        let prepared = self
+            .map_err(compiler_error)?;
+        let instance_pre = self
             .shared
             .linker
             .instantiate_pre(&module)
-            .map_err(compiler)?;
+            .map_err(compiler_error)?;
         let filter = Arc::new(Filter {
             hash,
             size: binary.len(),
-            prepared,
+            instance_pre,
             log_limit: Arc::new(LogLimit::default()),
             engine: self.shared.clone(),
         });
         let has_parameters = module
             .imports()
-            .any(|one| abi::reads_parameters(one.name()));
+            .any(|import| abi::reads_parameters(import.name()));
         if let Err(refusal) = Instance::start(&filter, FilterContext::default(), None) {
             match refusal.error {
-                // It gets its parameters later, and may rightly refuse to start without them.
+                // The test instance has no parameters, so a filter that reads parameters may rightly refuse to start.
                 InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)) if has_parameters => {
                 }
                 InstanceError::TooMany(_) => return Err(CompileError::Busy(refusal.to_string())),

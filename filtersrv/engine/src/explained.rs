@@ -1,10 +1,10 @@
-//! A failure in the words of the filter's author.
+//! Attaches the error text that a WebAssembly filter has reported to the engine's error, and sanitizes such text.
 
 use std::fmt;
 
 use crate::abi;
 
-/// An error, with the text that the filter gave for it. The released error types have no room for that text.
+/// An error, with the text that the filter gave for it. A wrapper, because the public error types cannot gain a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained<E> {
     /// What went wrong.
@@ -31,13 +31,16 @@ impl<E: fmt::Display> fmt::Display for Explained<E> {
 pub(crate) fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),
-        _ if abi::OWN_CODES.contains(&code) => format!("its own error {}", abi::NO_CODE - code),
+        _ if abi::CUSTOM_ERROR_CODES.contains(&code) => {
+            format!("its own error {}", abi::NO_CODE - code)
+        }
         _ => format!("its own error {code}"),
     }
 }
 
-/// Makes one bounded line of a filter's bytes, which is safe in a log, a terminal and a message property.
-pub(crate) fn plain_line(bytes: &[u8]) -> String {
+/// Converts text from a filter into a single line of bounded length that is safe in a log, a terminal and a message
+/// property.
+pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
     let start = bytes.get(..abi::MAX_TEXT).unwrap_or(bytes);
     let mut line = String::from_utf8_lossy(start).replace(controls_layout, " ");
     // Replacing invalid bytes makes a text longer.

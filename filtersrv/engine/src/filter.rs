@@ -1,4 +1,5 @@
-//! A compiled filter, and what it shares with the others of its engine.
+//! `Filter`, a compiled WebAssembly message filter; the hash that identifies it; and the engine state that all filters
+//! share.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -36,12 +37,13 @@ impl fmt::Debug for FilterHash {
     }
 }
 
-pub(crate) struct Shared {
+pub(crate) struct EngineState {
     pub(crate) config: EngineConfig,
     pub(crate) wasm: wasmtime::Engine,
     pub(crate) linker: Linker<Host>,
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) budget: Arc<Budget>,
+    /// The cache of compiled filters. An entry is usable only while its filter is in use.
     pub(crate) filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 
@@ -49,9 +51,9 @@ pub(crate) struct Shared {
 pub struct Filter {
     pub(crate) hash: FilterHash,
     pub(crate) size: usize,
-    pub(crate) prepared: InstancePre<Host>,
+    pub(crate) instance_pre: InstancePre<Host>,
     pub(crate) log_limit: Arc<LogLimit>,
-    pub(crate) engine: Arc<Shared>,
+    pub(crate) engine: Arc<EngineState>,
 }
 
 impl fmt::Debug for Filter {

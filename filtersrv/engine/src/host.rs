@@ -1,5 +1,6 @@
-//! The functions that a filter can call to read its current message. All pointers are checked. Only `abort` traps,
-//! and no argument of the guest makes the host allocate more.
+//! The host functions that a WebAssembly filter (the guest) imports to read the current message, and the host's state
+//! for each instance. All guest pointers are bounds-checked. Only `abort` traps, and no guest argument controls how
+//! much the host allocates.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -16,21 +17,20 @@ use parking_lot::Mutex;
 use wasmtime::{Caller, Linker, Memory, ResourceLimiter};
 
 use crate::abi;
-use crate::budget::Share;
+use crate::budget::Reservation;
 use crate::config::EngineConfig;
 use crate::context::{Failure, FilterContext};
 use crate::deployment::Deployment;
-use crate::explained::plain_line;
-use crate::printed::{Printed, Stream};
+use crate::explained::sanitize_line;
+use crate::printed::{LineBuffers, Stream};
 use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
-/// How many lines one filter may log in a second.
-const LOG_LINES: u32 = 10;
-/// A filter gets its time limit once more for this many bytes of the body.
-const BYTES_PER_TIME: usize = 64 << 10;
-/// The same for its memory. A tree of small JSON objects takes 50 times the size of its text.
-const BYTES_PER_MEMORY: usize = 256 << 10;
+const MAX_LOG_LINES_PER_SECOND: u32 = 10;
+/// The time limit grows by its base value each time the filter has read this many bytes of the body.
+const BODY_BYTES_PER_TIME_STEP: usize = 64 << 10;
+/// The memory limit grows in the same way. A parsed tree of small JSON objects takes 50 times the size of its text.
+const BODY_BYTES_PER_MEMORY_STEP: usize = 256 << 10;
 
 /// Counts the lines of the current second. Shared by all instances of a filter.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl LogLimit {
         match &mut *window {
             Some((begin, lines)) if now.duration_since(*begin) < Duration::from_secs(1) => {
                 *lines = lines.saturating_add(1);
-                *lines <= LOG_LINES
+                *lines <= MAX_LOG_LINES_PER_SECOND
             }
             other => {
                 *other = Some((now, 1));
@@ -58,18 +58,18 @@ pub(crate) struct Host {
     pub(crate) context: FilterContext,
     pub(crate) deployment: Option<Arc<Deployment>>,
     message: Option<MessageView<Bytes>>,
-    /// Bytes of its body that the filter has copied. Each counts once at most.
-    read: usize,
-    /// Whether the time limit is the engine's, which these bytes raise, and not a caller's own.
+    /// How many bytes of the body the filter has copied, capped at the body's length.
+    body_bytes_read: usize,
+    /// Whether the engine's time limit applies, which grows with `body_bytes_read`. A limit set by the caller is fixed.
     pub(crate) has_engine_limit: bool,
     /// The text of a panic.
-    pub(crate) last_words: Option<String>,
+    pub(crate) panic_text: Option<String>,
     /// The text of the error that the current call returns.
     pub(crate) error_text: Option<String>,
-    printed: Printed,
+    line_buffers: LineBuffers,
     properties: PropertyIndex,
-    /// The decompressed body, after the filter has first asked for it.
-    plain: Option<Option<Vec<u8>>>,
+    /// The decompressed body, cached at first use. `Some(None)` if decompression failed.
+    decompressed_body: Option<Option<Vec<u8>>>,
     pub(crate) memory: Option<Memory>,
     pub(crate) limits: Limits,
     pub(crate) time: TimeLimit,
@@ -81,26 +81,26 @@ impl Host {
     pub(crate) fn new(
         context: FilterContext,
         log_limit: Arc<LogLimit>,
-        share: Share,
+        reservation: Reservation,
         config: &EngineConfig,
     ) -> Self {
         Self {
             context,
             deployment: None,
             message: None,
-            read: 0,
+            body_bytes_read: 0,
             has_engine_limit: false,
-            last_words: None,
+            panic_text: None,
             error_text: None,
-            printed: Printed::default(),
+            line_buffers: LineBuffers::default(),
             properties: PropertyIndex::default(),
-            plain: None,
+            decompressed_body: None,
             memory: None,
             limits: Limits {
-                share,
+                reservation,
                 grow_failed: false,
                 refused_by: None,
-                times: 1,
+                memory_multiplier: 1,
                 max_memory: config.max_memory,
                 max_table_elements: config.max_table_elements,
             },
@@ -110,19 +110,19 @@ impl Host {
         }
     }
 
-    pub(crate) fn begin(&mut self, message: &MessageView<Bytes>) {
+    pub(crate) fn begin_message(&mut self, message: &MessageView<Bytes>) {
         self.message = Some(message.clone());
-        (self.read, self.last_words) = (0, None);
+        (self.body_bytes_read, self.panic_text) = (0, None);
         self.error_text = None;
-        (self.limits.times, self.limits.refused_by) = (1, None);
+        (self.limits.memory_multiplier, self.limits.refused_by) = (1, None);
     }
 
-    /// Raises the limits for a filter that has copied more of a body of this length.
-    fn has_read(&mut self, bytes: usize, length: usize) {
-        self.read = (self.read + bytes).min(length);
-        self.limits.times = 1 + self.read / BYTES_PER_MEMORY;
+    /// Records that the filter has copied `bytes` more of a body of `length` bytes, and raises its limits accordingly.
+    fn record_body_read(&mut self, bytes: usize, length: usize) {
+        self.body_bytes_read = (self.body_bytes_read + bytes).min(length);
+        self.limits.memory_multiplier = 1 + self.body_bytes_read / BODY_BYTES_PER_MEMORY_STEP;
         if self.has_engine_limit {
-            self.time.times = 1 + (self.read / BYTES_PER_TIME) as u32;
+            self.time.multiplier = 1 + (self.body_bytes_read / BODY_BYTES_PER_TIME_STEP) as u32;
         }
     }
 
@@ -132,23 +132,23 @@ impl Host {
             if index > 0 {
                 self.end_line(stream);
             }
-            self.printed.append(stream, piece);
+            self.line_buffers.append(stream, piece);
         }
     }
 
     fn end_line(&mut self, stream: Stream) {
-        if let Some(line) = self.printed.take_line(stream) {
+        if let Some(line) = self.line_buffers.take_line(stream) {
             log(self, stream.level_of(&line), &line);
         }
     }
 
-    /// After the start, and after each message.
-    pub(crate) fn end(&mut self) {
+    /// Flushes printed output and forgets the message. Called after initialization and after each message.
+    pub(crate) fn end_call(&mut self) {
         self.end_line(Stream::Output);
         self.end_line(Stream::Error);
         self.message = None;
-        self.properties.forget();
-        self.plain = None;
+        self.properties.reset();
+        self.decompressed_body = None;
     }
 
     /// The text of the message's properties, and its index.
@@ -166,21 +166,21 @@ impl Host {
         // A large body takes longer to decompress than a filter may run. The producer chose that body, so the time does
         // not count against the filter. It is bounded all the same: once a message, up to `max_body_size`.
         let decompress = || message.plain_body(self.max_body_size).ok();
-        self.plain
+        self.decompressed_body
             .get_or_insert_with(|| self.time.exclude(decompress).map(Cow::into_owned))
             .as_deref()
     }
 
-    fn number(&mut self, which: i32) -> Result<i64, i32> {
+    fn number(&mut self, selector: i32) -> Result<i64, i32> {
         use abi::number as n;
-        if which == n::BODY_LEN {
+        if selector == n::BODY_LEN {
             return self
                 .plain_body()
                 .map(|b| b.len() as i64)
                 .ok_or(abi::BODY_NOT_DECODABLE);
         }
         let message = self.message.as_ref().ok_or(abi::ABSENT)?;
-        Ok(match which {
+        Ok(match selector {
             n::QUEUE_ID => message.queue_id().into(),
             n::QUEUE_OFFSET => message.queue_offset(),
             n::PHYSICAL_OFFSET => message.physical_offset(),
@@ -217,14 +217,14 @@ impl MemoryLimit {
 
 /// Limits for the growth of one instance.
 pub(crate) struct Limits {
-    pub(crate) share: Share,
+    pub(crate) reservation: Reservation,
     /// Set when the budget granted memory but allocating it failed.
     pub(crate) grow_failed: bool,
-    /// The filter has asked for more memory than it may have.
+    /// The limit that refused a request for more memory, if any.
     pub(crate) refused_by: Option<MemoryLimit>,
     max_memory: usize,
-    /// How many times the current call gets `max_memory`.
-    times: usize,
+    /// The current call may use this multiple of `max_memory`.
+    memory_multiplier: usize,
     max_table_elements: usize,
 }
 
@@ -235,9 +235,9 @@ impl ResourceLimiter for Limits {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let limit = if desired > self.max_memory.saturating_mul(self.times) {
+        let limit = if desired > self.max_memory.saturating_mul(self.memory_multiplier) {
             MemoryLimit::Instance
-        } else if self.share.grow_to(desired) {
+        } else if self.reservation.grow_to(desired) {
             return Ok(true);
         } else {
             MemoryLimit::Total
@@ -262,23 +262,23 @@ impl ResourceLimiter for Limits {
 }
 
 /// `length` bytes of the guest's memory, starting at `at`.
-pub(crate) fn slice(memory: &[u8], at: i32, length: i32) -> Option<&[u8]> {
+pub(crate) fn guest_slice(memory: &[u8], at: i32, length: i32) -> Option<&[u8]> {
     let (at, length) = (at as u32 as usize, usize::try_from(length).ok()?);
     memory.get(at..at.checked_add(length)?)
 }
 
-pub(crate) fn slice_mut(memory: &mut [u8], at: i32, length: i32) -> Option<&mut [u8]> {
+pub(crate) fn guest_slice_mut(memory: &mut [u8], at: i32, length: i32) -> Option<&mut [u8]> {
     let (at, length) = (at as u32 as usize, usize::try_from(length).ok()?);
     memory.get_mut(at..at.checked_add(length)?)
 }
 
-pub(crate) fn store(memory: &mut [u8], at: i32, value: &[u8]) -> Option<()> {
-    slice_mut(memory, at, value.len() as i32).map(|out| out.copy_from_slice(value))
+pub(crate) fn write_to_guest(memory: &mut [u8], at: i32, value: &[u8]) -> Option<()> {
+    guest_slice_mut(memory, at, value.len() as i32).map(|out| out.copy_from_slice(value))
 }
 
 /// Copies as much of `value` to the guest as fits. Returns the full length of `value`.
-fn give(memory: &mut [u8], out: i32, capacity: i32, value: &[u8]) -> i32 {
-    let Some(out) = slice_mut(memory, out, capacity) else {
+fn copy_to_guest(memory: &mut [u8], out: i32, capacity: i32, value: &[u8]) -> i32 {
+    let Some(out) = guest_slice_mut(memory, out, capacity) else {
         return abi::BAD_POINTER;
     };
     let length = out.len().min(value.len());
@@ -288,23 +288,26 @@ fn give(memory: &mut [u8], out: i32, capacity: i32, value: &[u8]) -> i32 {
     i32::try_from(value.len()).unwrap_or(i32::MAX)
 }
 
-fn give_number(memory: &mut [u8], out: i32, value: [u8; 8]) -> i32 {
-    store(memory, out, &value).map_or(abi::BAD_POINTER, |()| 0)
+fn write_number(memory: &mut [u8], out: i32, value: [u8; 8]) -> i32 {
+    write_to_guest(memory, out, &value).map_or(abi::BAD_POINTER, |()| 0)
 }
 
 pub(crate) type Guest<'c> = Caller<'c, Host>;
 
 /// Borrows the guest's memory and the host's data at the same time.
-pub(crate) fn split<'c>(caller: &'c mut Guest<'_>) -> Option<(&'c mut [u8], &'c mut Host)> {
+pub(crate) fn memory_and_host<'c>(
+    caller: &'c mut Guest<'_>,
+) -> Option<(&'c mut [u8], &'c mut Host)> {
     let memory = caller.data().memory?;
     Some(memory.data_and_store_mut(caller))
 }
 
-fn with(caller: &mut Guest<'_>, action: impl FnOnce(&mut [u8], &mut Host) -> i32) -> i32 {
-    split(caller).map_or(abi::BAD_POINTER, |(memory, host)| action(memory, host))
+fn with_memory(caller: &mut Guest<'_>, action: impl FnOnce(&mut [u8], &mut Host) -> i32) -> i32 {
+    memory_and_host(caller).map_or(abi::BAD_POINTER, |(memory, host)| action(memory, host))
 }
 
-/// The text with a name that is in the guest's memory.
+/// Looks up a property or parameter. The two integers are the address and length of its name in guest memory. The error
+/// is an ABI error code.
 type Lookup = for<'h> fn(&[u8], &'h mut Host, i32, i32) -> Result<&'h [u8], i32>;
 
 fn property<'h>(
@@ -313,7 +316,7 @@ fn property<'h>(
     name: i32,
     length: i32,
 ) -> Result<&'h [u8], i32> {
-    let name = slice(memory, name, length)
+    let name = guest_slice(memory, name, length)
         .filter(|name| name.is_ascii() || std::str::from_utf8(name).is_ok())
         .ok_or(abi::BAD_POINTER)?;
     let (text, index) = host.properties().ok_or(abi::ABSENT)?;
@@ -326,12 +329,12 @@ fn parameter<'h>(
     name: i32,
     length: i32,
 ) -> Result<&'h [u8], i32> {
-    let name = slice(memory, name, length).ok_or(abi::BAD_POINTER)?;
+    let name = guest_slice(memory, name, length).ok_or(abi::BAD_POINTER)?;
     let deployment = host.deployment.as_ref().ok_or(abi::ABSENT)?;
     deployment.parameter(name).ok_or(abi::ABSENT)
 }
 
-fn parsed<T: std::str::FromStr>(
+fn lookup_number<T: std::str::FromStr>(
     memory: &mut [u8],
     host: &mut Host,
     (lookup, name, length, out): (Lookup, i32, i32, i32),
@@ -344,17 +347,19 @@ fn parsed<T: std::str::FromStr>(
     // Most numbers have no blanks around them, so try without trimming first.
     let parse = |text: &str| text.parse().or_else(|_| text.trim().parse()).ok();
     match std::str::from_utf8(value).ok().and_then(parse) {
-        Some(number) => give_number(memory, out, bytes(number)),
+        Some(number) => write_number(memory, out, bytes(number)),
         None => abi::NOT_A_NUMBER,
     }
 }
 
-fn text(memory: &mut [u8], host: &mut Host, which: i32, out: i32, capacity: i32) -> i32 {
+fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i32) -> i32 {
     use abi::text as t;
     let context = &host.context;
-    match which {
-        t::GROUP => return give(memory, out, capacity, context.group.as_bytes()),
-        t::CLASS_NAME => return give(memory, out, capacity, context.class_name.as_bytes()),
+    match selector {
+        t::GROUP => return copy_to_guest(memory, out, capacity, context.group.as_bytes()),
+        t::CLASS_NAME => {
+            return copy_to_guest(memory, out, capacity, context.class_name.as_bytes());
+        }
         _ => {}
     }
     let Some(message) = &host.message else {
@@ -367,7 +372,7 @@ fn text(memory: &mut [u8], host: &mut Host, which: i32, out: i32, capacity: i32)
     };
     let mut id = [0; MAX_ID_LEN];
     let mut address = String::new();
-    let value = match which {
+    let value = match selector {
         t::TOPIC if host.deployment.is_some() && message.topic().starts_with(RETRY_PREFIX) => {
             Some(&*context.topic)
         }
@@ -380,7 +385,7 @@ fn text(memory: &mut [u8], host: &mut Host, which: i32, out: i32, capacity: i32)
         }),
         t::OFFSET_MESSAGE_ID => Some(message.message_id().write(&mut id)),
         t::BORN_HOST | t::STORE_HOST => {
-            let host = if which == t::BORN_HOST {
+            let host = if selector == t::BORN_HOST {
                 message.born_host()
             } else {
                 message.store_host()
@@ -392,12 +397,12 @@ fn text(memory: &mut [u8], host: &mut Host, which: i32, out: i32, capacity: i32)
         _ => return abi::UNKNOWN_SELECTOR,
     };
     value.map_or(abi::ABSENT, |value| {
-        give(memory, out, capacity, value.as_bytes())
+        copy_to_guest(memory, out, capacity, value.as_bytes())
     })
 }
 
 fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) -> i32 {
-    let Some(out) = slice_mut(memory, out, length) else {
+    let Some(out) = guest_slice_mut(memory, out, length) else {
         return abi::BAD_POINTER;
     };
     let Ok(from) = usize::try_from(from) else {
@@ -412,17 +417,17 @@ fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) ->
         out.copy_from_slice(rest);
     }
     let length = body.len();
-    host.has_read(copied, length);
+    host.record_body_read(copied, length);
     copied as i32
 }
 
 fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::ERROR_TEXT {
-        host.error_text = (!bytes.is_empty()).then(|| plain_line(bytes));
+        host.error_text = (!bytes.is_empty()).then(|| sanitize_line(bytes));
         return;
     }
-    if level == abi::LAST_WORDS {
-        host.last_words = Some(plain_line(bytes));
+    if level == abi::PANIC_TEXT {
+        host.panic_text = Some(sanitize_line(bytes));
     }
     if let Some(deployment) = &host.deployment
         && let Some(observer) = &deployment.observer
@@ -449,35 +454,35 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
 }
 
 /// A string of AssemblyScript: UTF-16, preceded by its length in bytes.
-fn utf16(memory: &[u8], at: i32) -> Option<String> {
-    let length = slice(memory, at.checked_sub(4)?, 4)?;
+fn read_utf16_string(memory: &[u8], at: i32) -> Option<String> {
+    let length = guest_slice(memory, at.checked_sub(4)?, 4)?;
     let length = u32::from_le_bytes(length.try_into().ok()?).min(abi::MAX_TEXT as u32);
-    let units = slice(memory, at, length as i32)?;
+    let units = guest_slice(memory, at, length as i32)?;
     let units = units
         .chunks_exact(2)
         .map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
     Some(
         char::decode_utf16(units)
-            .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
+            .map(|guest| guest.unwrap_or(char::REPLACEMENT_CHARACTER))
             .collect(),
     )
 }
 
 fn abort(memory: &[u8], message: i32, file: i32, line: i32, column: i32) -> Failure {
-    let text = utf16(memory, message).unwrap_or_default();
-    let file = utf16(memory, file).unwrap_or_default();
+    let text = read_utf16_string(memory, message).unwrap_or_default();
+    let file = read_utf16_string(memory, file).unwrap_or_default();
     Failure::Aborted(format!("{text} ({file}:{line}:{column})"))
 }
 
-/// Defines the three functions that read a named value: as text, as a whole number, and as a number.
+/// Defines the three functions that read a named value: as text, as `i64`, and as `f64`.
 fn link_lookup(linker: &mut Linker<Host>, function: &str, lookup: Lookup) -> wasmtime::Result<()> {
     linker.func_wrap(
         abi::HOST,
         function,
-        move |mut c: Guest<'_>, name: i32, length: i32, out: i32, cap: i32| {
-            with(&mut c, |memory, host| {
+        move |mut guest: Guest<'_>, name: i32, length: i32, out: i32, cap: i32| {
+            with_memory(&mut guest, |memory, host| {
                 match lookup(memory, host, name, length) {
-                    Ok(value) => give(memory, out, cap, value),
+                    Ok(value) => copy_to_guest(memory, out, cap, value),
                     Err(code) => code,
                 }
             })
@@ -486,18 +491,18 @@ fn link_lookup(linker: &mut Linker<Host>, function: &str, lookup: Lookup) -> was
     linker.func_wrap(
         abi::HOST,
         &format!("{function}_i64"),
-        move |mut c: Guest<'_>, name: i32, length: i32, out: i32| {
-            with(&mut c, |memory, host| {
-                parsed(memory, host, (lookup, name, length, out), i64::to_le_bytes)
+        move |mut guest: Guest<'_>, name: i32, length: i32, out: i32| {
+            with_memory(&mut guest, |memory, host| {
+                lookup_number(memory, host, (lookup, name, length, out), i64::to_le_bytes)
             })
         },
     )?;
     linker.func_wrap(
         abi::HOST,
         &format!("{function}_f64"),
-        move |mut c: Guest<'_>, name: i32, length: i32, out: i32| {
-            with(&mut c, |memory, host| {
-                parsed(memory, host, (lookup, name, length, out), f64::to_le_bytes)
+        move |mut guest: Guest<'_>, name: i32, length: i32, out: i32| {
+            with_memory(&mut guest, |memory, host| {
+                lookup_number(memory, host, (lookup, name, length, out), f64::to_le_bytes)
             })
         },
     )?;
@@ -509,48 +514,56 @@ pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
     let host = abi::HOST;
     link_lookup(linker, "property", property)?;
     link_lookup(linker, "parameter", parameter)?;
-    linker.func_wrap(host, "property_count", |mut c: Guest<'_>| {
-        let properties = c.data_mut().properties();
+    linker.func_wrap(host, "property_count", |mut guest: Guest<'_>| {
+        let properties = guest.data_mut().properties();
         properties.map_or(0, |(text, index)| index.count(text) as i32)
     })?;
     linker.func_wrap(
         host,
         "property_name",
-        |mut c: Guest<'_>, index: i32, out: i32, cap: i32| {
-            with(&mut c, |memory, host| {
+        |mut guest: Guest<'_>, index: i32, out: i32, cap: i32| {
+            with_memory(&mut guest, |memory, host| {
                 let name = host.properties().and_then(|(text, properties)| {
                     properties.name(text, usize::try_from(index).ok()?)
                 });
-                name.map_or(abi::ABSENT, |name| give(memory, out, cap, name))
+                name.map_or(abi::ABSENT, |name| copy_to_guest(memory, out, cap, name))
             })
         },
     )?;
     linker.func_wrap(
         host,
         "text",
-        |mut c: Guest<'_>, which: i32, out: i32, cap: i32| {
-            with(&mut c, |memory, host| text(memory, host, which, out, cap))
+        |mut guest: Guest<'_>, selector: i32, out: i32, cap: i32| {
+            with_memory(&mut guest, |memory, host| {
+                text(memory, host, selector, out, cap)
+            })
         },
     )?;
-    linker.func_wrap(host, "number", |mut c: Guest<'_>, which: i32, out: i32| {
-        with(&mut c, |memory, host| match host.number(which) {
-            Ok(value) => give_number(memory, out, value.to_le_bytes()),
-            Err(code) => code,
-        })
-    })?;
+    linker.func_wrap(
+        host,
+        "number",
+        |mut guest: Guest<'_>, selector: i32, out: i32| {
+            with_memory(&mut guest, |memory, host| match host.number(selector) {
+                Ok(value) => write_number(memory, out, value.to_le_bytes()),
+                Err(code) => code,
+            })
+        },
+    )?;
     linker.func_wrap(
         host,
         "body",
-        |mut c: Guest<'_>, from: i32, out: i32, length: i32| {
-            with(&mut c, |memory, host| body(memory, host, from, out, length))
+        |mut guest: Guest<'_>, from: i32, out: i32, length: i32| {
+            with_memory(&mut guest, |memory, host| {
+                body(memory, host, from, out, length)
+            })
         },
     )?;
     linker.func_wrap(
         host,
         "log",
-        |mut c: Guest<'_>, level: i32, at: i32, length: i32| {
-            if let Some((memory, host)) = split(&mut c)
-                && let Some(bytes) = slice(memory, at, length)
+        |mut guest: Guest<'_>, level: i32, at: i32, length: i32| {
+            if let Some((memory, host)) = memory_and_host(&mut guest)
+                && let Some(bytes) = guest_slice(memory, at, length)
             {
                 log(host, level, bytes);
             }
@@ -560,13 +573,13 @@ pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
     linker.func_wrap(
         module,
         name,
-        |mut c: Guest<'_>,
+        |mut guest: Guest<'_>,
          message: i32,
          file: i32,
          line: i32,
          column: i32|
          -> wasmtime::Result<()> {
-            let aborted = match split(&mut c) {
+            let aborted = match memory_and_host(&mut guest) {
                 Some((memory, _)) => abort(memory, message, file, line, column),
                 None => Failure::Aborted(String::new()),
             };

@@ -1,4 +1,5 @@
-//! An instance of a filter, and the messages that it processes.
+//! Creates a sandboxed instance of a compiled WebAssembly filter, runs messages through it under time and memory
+//! limits, and turns traps into `Failure`s.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,79 +11,84 @@ use minimq_protocol::message::MessageView;
 use wasmtime::{AsContextMut, Store, Trap, TypedFunc, UpdateDeadline};
 
 use crate::abi;
-use crate::budget::Share;
+use crate::budget::Reservation;
 use crate::context::{Failure, FilterContext, InstanceError};
 use crate::deployment::Deployment;
 use crate::explained::Explained;
 use crate::filter::Filter;
 use crate::host::Host;
-use crate::ticker::Running;
+use crate::ticker::TickerGuard;
 use crate::time_limit::TimeLimit;
 
 /// An instance of a filter in its own sandbox. Processes one message at a time.
 pub struct Instance {
     store: Store<Host>,
-    filter: TypedFunc<(), i32>,
-    origin: Arc<Filter>,
+    filter_export: TypedFunc<(), i32>,
+    compiled: Arc<Filter>,
     /// When the memory has grown beyond this, the instance is replaced: half of the limit, or its initial size if
     /// that is larger.
-    enough_memory: usize,
+    recycle_threshold: usize,
     spent: bool,
 }
 
 impl Instance {
     pub(crate) fn start(
-        origin: &Arc<Filter>,
+        compiled: &Arc<Filter>,
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
     ) -> Result<Self, Explained<InstanceError>> {
-        let engine = &origin.engine;
-        let share = Share::take(&engine.budget)
+        let engine = &compiled.engine;
+        let reservation = Reservation::acquire(&engine.budget)
             .ok_or_else(|| InstanceError::TooMany(engine.budget.max_instances()))?;
-        let mut host = Host::new(context, origin.log_limit.clone(), share, &engine.config);
+        let mut host = Host::new(
+            context,
+            compiled.log_limit.clone(),
+            reservation,
+            &engine.config,
+        );
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
         store.epoch_deadline_callback(|mut store| {
-            let more = store.data_mut().time.look();
+            let more = store.data_mut().time.check();
             Ok(more.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
-        let _running = engine.ticker.run();
-        let filter = initialise(origin, &mut store);
-        store.data_mut().end();
-        let filter = filter.map_err(|error| {
+        let _ticker_guard = engine.ticker.keep_ticking();
+        let filter = initialise(compiled, &mut store);
+        store.data_mut().end_call();
+        let filter_export = filter.map_err(|error| {
             let host = store.data_mut();
-            let failure = failure(&error, host);
+            let failure = classify_failure(&error, host);
             Explained {
-                text: error_text(&failure, host),
+                text: take_error_text(&failure, host),
                 error: InstanceError::Start(failure),
             }
         })?;
-        settle_memory(&mut store);
-        let memory = store.data().limits.share.memory();
+        release_unallocated_memory(&mut store);
+        let memory = store.data().limits.reservation.memory();
         Ok(Self {
             store,
-            filter,
-            origin: origin.clone(),
-            enough_memory: memory.max(engine.config.max_memory / 2),
+            filter_export,
+            compiled: compiled.clone(),
+            recycle_threshold: memory.max(engine.config.max_memory / 2),
             spent: false,
         })
     }
 
-    /// The filter it runs.
+    /// The compiled filter that this instance runs.
     pub fn filter(&self) -> &Arc<Filter> {
-        &self.origin
+        &self.compiled
     }
 
     /// The size of its memory in bytes.
     pub fn memory(&self) -> usize {
-        self.store.data().limits.share.memory()
+        self.store.data().limits.reservation.memory()
     }
 
-    /// Whether it must be replaced before the next message: it has failed, or its memory has grown beyond half of the
-    /// limit.
+    /// Whether this instance must be replaced before the next message: it has failed, or its memory has grown beyond
+    /// half of the limit.
     pub fn is_spent(&self) -> bool {
         self.spent
     }
@@ -102,7 +108,7 @@ impl Instance {
     /// `None` stands for the engine's limit.
     fn set_time_limit(&mut self, limit: Option<Duration>) {
         let host = self.store.data_mut();
-        host.time = TimeLimit::begin(limit.unwrap_or(self.origin.engine.config.message_timeout));
+        host.time = TimeLimit::begin(limit.unwrap_or(self.compiled.engine.config.message_timeout));
         host.has_engine_limit = limit.is_none();
     }
 }
@@ -110,7 +116,7 @@ impl Instance {
 impl fmt::Debug for Instance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Instance")
-            .field("filter", &self.origin)
+            .field("filter", &self.compiled)
             .field("memory", &self.memory())
             .field("spent", &self.spent)
             .finish()
@@ -121,7 +127,7 @@ impl fmt::Debug for Instance {
 #[derive(Debug)]
 pub struct Batch<'i> {
     instance: &'i mut Instance,
-    _running: Running,
+    _ticker_guard: TickerGuard,
     /// Not `Send`, because it measures the processor time of the thread on which it was created.
     _thread: PhantomData<*const ()>,
 }
@@ -129,7 +135,7 @@ pub struct Batch<'i> {
 impl<'i> Batch<'i> {
     fn of(instance: &'i mut Instance) -> Self {
         Self {
-            _running: instance.origin.engine.ticker.run(),
+            _ticker_guard: instance.compiled.engine.ticker.keep_ticking(),
             instance,
             _thread: PhantomData,
         }
@@ -140,23 +146,25 @@ impl<'i> Batch<'i> {
         let instance = &mut *self.instance;
         let ticks = instance.store.data_mut().time.begin_call();
         instance.store.set_epoch_deadline(ticks);
-        instance.store.data_mut().begin(message);
-        let answer = instance.filter.call(instance.store.as_context_mut(), ());
-        settle_memory(&mut instance.store);
+        instance.store.data_mut().begin_message(message);
+        let result = instance
+            .filter_export
+            .call(instance.store.as_context_mut(), ());
+        release_unallocated_memory(&mut instance.store);
         let host = instance.store.data_mut();
-        host.end();
-        match answer {
-            Ok(answer) => {
-                instance.spent |= host.limits.share.memory() > instance.enough_memory;
-                match answer {
+        host.end_call();
+        match result {
+            Ok(result) => {
+                instance.spent |= host.limits.reservation.memory() > instance.recycle_threshold;
+                match result {
                     0 => Ok(false),
                     1.. => Ok(true),
-                    own => Err(Failure::Guest(own)),
+                    code => Err(Failure::Guest(code)),
                 }
             }
             Err(error) => {
                 instance.spent = true;
-                Err(failure(&error, host))
+                Err(classify_failure(&error, host))
             }
         }
     }
@@ -170,7 +178,7 @@ impl<'i> Batch<'i> {
             return verdict;
         }
         let (context, deployment) = (host.context.clone(), host.deployment.clone());
-        let Ok(fresh) = Instance::start(&self.instance.origin, context, deployment) else {
+        let Ok(fresh) = Instance::start(&self.instance.compiled, context, deployment) else {
             return verdict;
         };
         *self.instance = fresh;
@@ -180,7 +188,7 @@ impl<'i> Batch<'i> {
 
     /// Adds the filter's text to the failure of the last message.
     pub(crate) fn explain(&mut self, error: Failure) -> Explained<Failure> {
-        let text = error_text(&error, self.instance.store.data_mut());
+        let text = take_error_text(&error, self.instance.store.data_mut());
         Explained { error, text }
     }
 
@@ -191,8 +199,8 @@ impl<'i> Batch<'i> {
 }
 
 /// Runs the start function, `_initialize` and `init`. Returns the export `filter`.
-fn initialise(origin: &Filter, store: &mut Store<Host>) -> wasmtime::Result<TypedFunc<(), i32>> {
-    let instance = origin.prepared.instantiate(&mut *store)?;
+fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<TypedFunc<(), i32>> {
+    let instance = compiled.instance_pre.instantiate(&mut *store)?;
     store.data_mut().memory = instance.get_memory(&mut *store, abi::MEMORY);
     let set_up = abi::SET_UP
         .iter()
@@ -201,37 +209,38 @@ fn initialise(origin: &Filter, store: &mut Store<Host>) -> wasmtime::Result<Type
         set_up.typed::<(), ()>(&*store)?.call(&mut *store, ())?;
     }
     if let Some(init) = instance.get_func(&mut *store, abi::INIT) {
-        let answer = init.typed::<(), i32>(&*store)?.call(&mut *store, ())?;
-        if answer < 0 {
-            return Err(wasmtime::Error::new(Failure::Guest(answer)));
+        let result = init.typed::<(), i32>(&*store)?.call(&mut *store, ())?;
+        if result < 0 {
+            return Err(wasmtime::Error::new(Failure::Guest(result)));
         }
     }
     instance.get_typed_func(store, abi::FILTER)
 }
 
-/// If memory was granted but could not be allocated, returns it to the budget of this instance and of all.
-fn settle_memory(store: &mut Store<Host>) {
+/// If the limiter granted memory that could not be allocated, returns that amount to the engine's budget.
+fn release_unallocated_memory(store: &mut Store<Host>) {
     if std::mem::take(&mut store.data_mut().limits.grow_failed) {
         let memory = store.data().memory;
         let size = memory.map_or(0, |memory| memory.data_size(&*store));
-        store.data_mut().limits.share.shrink_to(size);
+        store.data_mut().limits.reservation.shrink_to(size);
     }
 }
 
-/// A text explains only an error that the filter has returned, not a later trap or timeout.
-fn error_text(failure: &Failure, host: &mut Host) -> Option<String> {
+/// Takes the error text that the filter has logged. It applies only to an error that the filter returned, not to a
+/// later trap or timeout.
+fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
     host.error_text
         .take_if(|_| matches!(failure, Failure::Guest(_)))
 }
 
-fn failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
+fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();
     }
     let refusal = host.limits.refused_by.map(|limit| limit.refusal());
     match (
         error.downcast_ref::<Trap>(),
-        host.last_words.take(),
+        host.panic_text.take(),
         refusal,
     ) {
         (Some(Trap::Interrupt), ..) => Failure::TimedOut(host.time.allowed()),

@@ -1,4 +1,5 @@
-//! Not for users: what the filter server and `mqadmin` need of the engine. It may change in any release.
+//! Not for users: the functions of the WebAssembly filter engine that the filter server and `mqadmin` need. They may
+//! change in any release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,13 +27,13 @@ pub fn check(upload: &[u8]) -> Result<(), CompileError> {
         max_table_elements: UNLIMITED,
         ..EngineConfig::default()
     };
-    let binary = module::binary(upload, &config)?;
+    let binary = module::to_binary(upload, &config)?;
     module::validate(&binary, &config)
 }
 
 /// Whether the filter imports a function whose result may depend on a message's body.
 pub fn reads_bodies(filter: &Filter) -> bool {
-    let mut imports = filter.prepared.module().imports();
+    let mut imports = filter.instance_pre.module().imports();
     imports.any(|import| abi::reads_body(import.name()))
 }
 
@@ -52,7 +53,8 @@ pub fn run(batch: &mut Batch<'_>, message: &MessageView) -> Result<bool, Explain
         .map_err(|failure| batch.explain(failure))
 }
 
-/// As [`Deployment::new`], for a trial that `observer` watches.
+/// Like [`Deployment::new`], for a test run: `observer` records the filter's log lines and the parameters that it
+/// reads.
 pub fn observed_deployment(
     parameters: BTreeMap<String, String>,
     observer: Arc<Observer>,

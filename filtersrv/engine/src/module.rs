@@ -1,5 +1,5 @@
-//! Checks an uploaded module before it is compiled: finds out its format, and what it contains. An error names the
-//! first problem.
+//! Validates an uploaded WebAssembly filter before it is compiled. Converts it from text or base64 to binary, then
+//! checks its features, size limits, imports and exports. An error names the first problem.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -10,12 +10,12 @@ use wasmparser::{
     WasmFeatures,
 };
 
-use crate::compile_error::{CompileError, invalid, within};
+use crate::compile_error::{CompileError, check_limit, invalid};
 use crate::config::EngineConfig;
 use crate::{abi, effort, wasi};
 
 /// The features of WebAssembly that rustc, Go, clang and asc use.
-fn accepted() -> WasmFeatures {
+fn accepted_features() -> WasmFeatures {
     WasmFeatures::MUTABLE_GLOBAL
         | WasmFeatures::SATURATING_FLOAT_TO_INT
         | WasmFeatures::SIGN_EXTENSION
@@ -27,7 +27,7 @@ fn accepted() -> WasmFeatures {
 }
 
 /// Features that are refused, each with the features it depends on.
-fn refused() -> [(&'static str, WasmFeatures); 12] {
+fn refused_features() -> [(&'static str, WasmFeatures); 12] {
     let gc = WasmFeatures::FUNCTION_REFERENCES | WasmFeatures::GC | WasmFeatures::GC_TYPES;
     [
         ("threads (shared memory)", WasmFeatures::THREADS),
@@ -62,10 +62,10 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-const BINARY_START: &[u8] = b"\0asm";
+const WASM_MAGIC: &[u8] = b"\0asm";
 
 /// The binary form of an upload.
-pub(crate) fn binary<'u>(
+pub(crate) fn to_binary<'u>(
     upload: &'u [u8],
     config: &EngineConfig,
 ) -> Result<Cow<'u, [u8]>, CompileError> {
@@ -73,7 +73,7 @@ pub(crate) fn binary<'u>(
         size,
         limit: config.max_module_size,
     };
-    if upload.starts_with(BINARY_START) {
+    if upload.starts_with(WASM_MAGIC) {
         return if upload.len() > config.max_module_size {
             Err(too_large(upload.len()))
         } else {
@@ -99,7 +99,7 @@ pub(crate) fn binary<'u>(
         let decoded = BASE64
             .decode(compact)
             .map_err(|_| CompileError::NotAModule)?;
-        if !decoded.starts_with(BINARY_START) {
+        if !decoded.starts_with(WASM_MAGIC) {
             return Err(CompileError::NotAModule);
         }
         decoded
@@ -115,24 +115,24 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
-    let counted = count(module, config);
-    if let Err(limit @ CompileError::Limit { .. }) = counted {
+    let limits_checked = check_limits(module, config);
+    if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);
     }
-    if let Err(error) = Validator::new_with_features(accepted()).validate_all(module) {
+    if let Err(error) = Validator::new_with_features(accepted_features()).validate_all(module) {
         return Err(needed_feature(module).unwrap_or_else(|| invalid(&error)));
     }
-    counted?;
+    limits_checked?;
     effort::check(module, config)?;
     check_interface(module)
 }
 
 /// Finds the refused feature without which the module is invalid.
 fn needed_feature(module: &[u8]) -> Option<CompileError> {
-    refused()
+    refused_features()
         .into_iter()
         .find(|(_, extra)| {
-            Validator::new_with_features(accepted() | *extra)
+            Validator::new_with_features(accepted_features() | *extra)
                 .validate_all(module)
                 .is_ok()
         })
@@ -140,13 +140,13 @@ fn needed_feature(module: &[u8]) -> Option<CompileError> {
 }
 
 /// Checks the limits that bound the time to compile, because compiling cannot be interrupted.
-fn count(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
+fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {
             Payload::CodeSectionStart { count, .. } => {
-                within("functions", count.into(), config.max_functions as u64)?;
+                check_limit("functions", count.into(), config.max_functions as u64)?;
             }
-            Payload::CodeSectionEntry(body) => within(
+            Payload::CodeSectionEntry(body) => check_limit(
                 "bytes of one function",
                 body.range().len() as u64,
                 config.max_function_size as u64,
@@ -154,7 +154,7 @@ fn count(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
             Payload::MemorySection(memories) => {
                 for memory in memories {
                     let memory = memory.map_err(|error| invalid(&error))?;
-                    within(
+                    check_limit(
                         "bytes of memory at start",
                         memory.initial.saturating_mul(65_536),
                         config.max_memory as u64,
@@ -162,26 +162,32 @@ fn count(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
                 }
             }
             Payload::TableSection(tables) => {
-                within("tables", tables.count().into(), 1)?;
+                check_limit("tables", tables.count().into(), 1)?;
                 for table in tables {
                     let table = table.map_err(|error| invalid(&error))?;
-                    within(
+                    check_limit(
                         "elements of the table",
                         table.ty.initial,
                         config.max_table_elements as u64,
                     )?;
                 }
             }
-            Payload::GlobalSection(globals) => within("globals", globals.count().into(), 10_000)?,
+            Payload::GlobalSection(globals) => {
+                check_limit("globals", globals.count().into(), 10_000)?
+            }
             Payload::TypeSection(types) => {
-                within("types", types.count().into(), 10_000)?;
+                check_limit("types", types.count().into(), 10_000)?;
                 // If each of a hundred thousand calls passes a thousand values, even the validation takes long.
                 for group in types {
                     for kind in group.map_err(|error| invalid(&error))?.into_types() {
                         if let CompositeInnerType::Func(function) = kind.composite_type.inner {
                             let (parameters, results) = (function.params(), function.results());
-                            within("parameters of one function", parameters.len() as u64, 100)?;
-                            within("results of one function", results.len() as u64, 16)?;
+                            check_limit(
+                                "parameters of one function",
+                                parameters.len() as u64,
+                                100,
+                            )?;
+                            check_limit("results of one function", results.len() as u64, 16)?;
                         }
                     }
                 }
@@ -239,31 +245,31 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
         let kind = functions.get(*index as usize)?;
         types.get(*kind as usize)?.as_ref()
     };
-    let named = |name: &str| exports.iter().any(|(export, _, _)| export == name);
-    let answers_i32 = |f: &FuncType| f.params().is_empty() && f.results() == [ValType::I32];
+    let is_exported = |name: &str| exports.iter().any(|(export, _, _)| export == name);
+    let returns_i32 = |f: &FuncType| f.params().is_empty() && f.results() == [ValType::I32];
     let missing = |expected| CompileError::MissingExport { expected };
     if function(abi::MARKER).is_none() {
         return Err(missing(
             "the function \"minimq_filter_abi_1\", the mark of its ABI",
         ));
     }
-    if !function(abi::FILTER).is_some_and(answers_i32) {
+    if !function(abi::FILTER).is_some_and(returns_i32) {
         return Err(missing("\"filter\" as a function () -> i32"));
     }
     let is_bare = |f: &FuncType| f.params().is_empty() && f.results().is_empty();
-    let wrong = |name: &&str| named(name) && !function(name).is_some_and(is_bare);
-    if abi::SET_UP.iter().any(wrong) {
+    let has_wrong_type = |name: &&str| is_exported(name) && !function(name).is_some_and(is_bare);
+    if abi::SET_UP.iter().any(has_wrong_type) {
         return Err(missing(
             "\"_initialize\" and \"__wasm_call_ctors\", if at all, as functions () -> ()",
         ));
     }
     // The runtime of a WASI program starts in `_start`, and has ended when that returns.
-    if imports_wasi && named("_start") && !abi::SET_UP.into_iter().any(named) {
+    if imports_wasi && is_exported("_start") && !abi::SET_UP.into_iter().any(is_exported) {
         return Err(missing(
             "\"_initialize\" instead of \"_start\": build it as a library, in Go with -buildmode=c-shared",
         ));
     }
-    if named(abi::INIT) && !function(abi::INIT).is_some_and(answers_i32) {
+    if is_exported(abi::INIT) && !function(abi::INIT).is_some_and(returns_i32) {
         return Err(missing("\"init\", if at all, as a function () -> i32"));
     }
     let is_memory = |(name, kind, _): &(String, ExternalKind, u32)| {
@@ -279,8 +285,9 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
 fn signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
     match module {
         abi::HOST => {
-            let (_, count, answer) = abi::functions().find(|(function, ..)| *function == name)?;
-            Some((vec![ValType::I32; count], answer))
+            let (_, count, has_result) =
+                abi::functions().find(|(function, ..)| *function == name)?;
+            Some((vec![ValType::I32; count], has_result))
         }
         wasi::MODULE => {
             let parameters = wasi::parameter_bits(name)?.iter().map(|bits| match bits {
@@ -300,7 +307,7 @@ fn check_import(
     kind: TypeRef,
     types: &[Option<FuncType>],
 ) -> Result<u32, CompileError> {
-    let (parameters, answer) =
+    let (parameters, has_result) =
         signature(module, name).ok_or_else(|| CompileError::ForbiddenImport {
             module: module.to_owned(),
             name: name.to_owned(),
@@ -308,12 +315,12 @@ fn check_import(
     if let TypeRef::Func(index) = kind
         && let Some(Some(function)) = types.get(index as usize)
         && function.params() == parameters
-        && function.results() == if answer { &[ValType::I32][..] } else { &[] }
+        && function.results() == if has_result { &[ValType::I32][..] } else { &[] }
     {
         return Ok(index);
     }
     let list = Vec::from_iter(parameters.iter().map(ValType::to_string)).join(", ");
-    let expected = format!("({list}){}", if answer { " -> i32" } else { "" });
+    let expected = format!("({list}){}", if has_result { " -> i32" } else { "" });
     Err(CompileError::ImportType {
         module: module.to_owned(),
         name: name.to_owned(),

@@ -1,13 +1,14 @@
-//! What a filter logs and which parameters it reads, while its author tries it.
+//! Records what a WebAssembly filter logs and which parameters it reads during a test run, so that `mqadmin` can show
+//! both to the filter's author.
 
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
 use crate::abi;
-use crate::explained::plain_line;
+use crate::explained::sanitize_line;
 
-/// A trial runs thousands of messages in a second, so it limits the total of log lines instead of their rate.
+/// A test run handles thousands of messages a second, so the total of log lines is limited instead of their rate.
 const MAX_LINES: u64 = 1000;
 
 /// A line that a filter has logged.
@@ -15,7 +16,7 @@ const MAX_LINES: u64 = 1000;
 pub struct LogLine {
     /// `ERROR`, `WARN`, `INFO` or `DEBUG`.
     pub level: &'static str,
-    /// Without control characters.
+    /// The line, without control characters.
     pub text: String,
 }
 
@@ -61,7 +62,7 @@ impl Observer {
         if observed.line_count <= MAX_LINES {
             observed.lines.push(LogLine {
                 level: abi::level_name(level),
-                text: plain_line(text),
+                text: sanitize_line(text),
             });
         }
     }

@@ -1,8 +1,9 @@
-//! Collects what a filter prints into lines. Runtimes write one line in many pieces.
+//! Buffers what a WebAssembly filter writes to standard output and standard error, so that it can be logged line by
+//! line. Language runtimes write one line in many pieces.
 
 use crate::abi;
 
-/// How Go's runtime begins the line that says why it ends the program. A stack trace follows that line.
+/// The prefixes of the line in which Go's runtime reports why it aborts. A stack trace follows that line.
 const FATAL_PREFIXES: [&[u8]; 2] = [b"panic: ", b"fatal error: "];
 
 #[derive(Clone, Copy)]
@@ -12,12 +13,12 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The level of `log` for a line.
+    /// The ABI log level for a line written to this stream.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Output => abi::INFO,
             Self::Error if FATAL_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) => {
-                abi::LAST_WORDS
+                abi::PANIC_TEXT
             }
             Self::Error => abi::WARN,
         }
@@ -26,17 +27,17 @@ impl Stream {
 
 /// The unfinished line of each stream.
 #[derive(Default)]
-pub(crate) struct Printed([Vec<u8>; 2]);
+pub(crate) struct LineBuffers([Vec<u8>; 2]);
 
-impl Printed {
+impl LineBuffers {
     pub(crate) fn append(&mut self, stream: Stream, bytes: &[u8]) {
         let line = &mut self.0[stream as usize];
-        // One byte past the limit shows that the line was cut.
+        // Keep one byte more than the limit, so that the line is later marked as truncated.
         let room = abi::MAX_TEXT + 1 - line.len();
         line.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
     }
 
-    /// `None` for an empty line.
+    /// Removes and returns the buffered line, or `None` if it is empty.
     pub(crate) fn take_line(&mut self, stream: Stream) -> Option<Vec<u8>> {
         let line = &mut self.0[stream as usize];
         (!line.is_empty()).then(|| std::mem::take(line))

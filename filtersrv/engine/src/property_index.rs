@@ -1,70 +1,70 @@
-//! An index of the properties in a message's text. It is built when a filter first asks for a property, so that later
-//! requests only compare names.
+//! An index into a message's encoded properties (`name\x01value\x02…`). It is built when a filter first asks for a
+//! property, so that later lookups only compare names.
 
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 
 /// Memory for this many properties is kept for the next message.
-const KEPT: usize = 256;
+const MAX_RETAINED_CAPACITY: usize = 256;
 
-/// The place of a property in the text, which is shorter than 64 KiB.
+/// The byte ranges of a property's name and value in the encoded text, which is shorter than 64 KiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Pair {
+struct PropertySpan {
     name: (u32, u32),
     value: (u32, u32),
 }
 
-fn part(text: &[u8], (begin, end): (u32, u32)) -> Option<&[u8]> {
+fn slice_of(text: &[u8], (begin, end): (u32, u32)) -> Option<&[u8]> {
     text.get(begin as usize..end as usize)
 }
 
-/// The properties of the text that was read last.
+/// The index of the current message's properties.
 #[derive(Debug, Default)]
 pub(crate) struct PropertyIndex {
-    pairs: Vec<Pair>,
-    read: bool,
+    spans: Vec<PropertySpan>,
+    is_built: bool,
 }
 
 impl PropertyIndex {
     /// Called before each message.
-    pub(crate) fn forget(&mut self) {
-        self.read = false;
-        if self.pairs.capacity() > KEPT {
-            self.pairs = Vec::new();
+    pub(crate) fn reset(&mut self) {
+        self.is_built = false;
+        if self.spans.capacity() > MAX_RETAINED_CAPACITY {
+            self.spans = Vec::new();
         }
     }
 
-    fn pairs(&mut self, text: &[u8]) -> &[Pair] {
-        if !self.read {
-            self.read = true;
-            read(text, &mut self.pairs);
+    fn spans(&mut self, text: &[u8]) -> &[PropertySpan] {
+        if !self.is_built {
+            self.is_built = true;
+            build_index(text, &mut self.spans);
         }
-        &self.pairs
+        &self.spans
     }
 
     /// The number of properties, including duplicates.
     pub(crate) fn count(&mut self, text: &[u8]) -> usize {
-        self.pairs(text).len()
+        self.spans(text).len()
     }
 
-    /// The name of the property at this place.
+    /// The name of the property at `index`.
     pub(crate) fn name<'t>(&mut self, text: &'t [u8], index: usize) -> Option<&'t [u8]> {
-        part(text, self.pairs(text).get(index)?.name)
+        slice_of(text, self.spans(text).get(index)?.name)
     }
 
     /// The value of a property. If there are several with this name, the last one counts.
     pub(crate) fn value<'t>(&mut self, text: &'t [u8], name: &[u8]) -> Option<&'t [u8]> {
         let found = self
-            .pairs(text)
+            .spans(text)
             .iter()
             .rev()
-            .find(|pair| part(text, pair.name) == Some(name));
-        part(text, found?.value)
+            .find(|span| slice_of(text, span.name) == Some(name));
+        slice_of(text, found?.value)
     }
 }
 
 /// Reads the text with the rules of [`minimq_protocol::properties::Properties`], in one pass.
-fn read(text: &[u8], pairs: &mut Vec<Pair>) {
-    pairs.clear();
+fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
+    spans.clear();
     let mut begin = 0;
     let mut name_end = None;
     let mut end_piece = |begin: u32, name_end: Option<u32>, end: u32| {
@@ -72,13 +72,13 @@ fn read(text: &[u8], pairs: &mut Vec<Pair>) {
             && begin < name_end
             && name_end + 1 < end
         {
-            pairs.push(Pair {
+            spans.push(PropertySpan {
                 name: (begin, name_end),
                 value: (name_end + 1, end),
             });
         }
     };
-    separators(text, |at, byte| {
+    for_each_separator(text, |at, byte| {
         let at = at as u32;
         if byte == PAIR_SEPARATOR {
             end_piece(begin, name_end.take(), at);
@@ -90,12 +90,12 @@ fn read(text: &[u8], pairs: &mut Vec<Pair>) {
     end_piece(begin, name_end, text.len() as u32);
 }
 
-/// Calls `tell` with the position of each separator. Separators are so close to each other that a new `memchr` search
-/// for each would take longer than testing all bytes in groups of up to 64.
-fn separators(text: &[u8], mut tell: impl FnMut(usize, u8)) {
-    let mut tell = |at: usize| {
+/// Calls `visit` with the position and byte of each separator. Separators are so close together that one `memchr`
+/// search for each would be slower than testing all bytes in blocks of up to 64.
+fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
+    let mut visit = |at: usize| {
         if let Some(byte @ (NAME_SEPARATOR | PAIR_SEPARATOR)) = text.get(at).copied() {
-            tell(at, byte);
+            visit(at, byte);
         }
     };
     let (words, rest) = text.as_chunks::<8>();
@@ -106,26 +106,26 @@ fn separators(text: &[u8], mut tell: impl FnMut(usize, u8)) {
             .rev()
             .fold(0, |bits, word| bits << 8 | low_bytes(*word));
         while found != 0 {
-            tell(begin + found.trailing_zeros() as usize);
+            visit(begin + found.trailing_zeros() as usize);
             found &= found - 1;
         }
         begin += 8 * block.len();
     }
     for at in begin..begin + rest.len() {
-        tell(at);
+        visit(at);
     }
 }
 
 /// Returns one bit for each of eight bytes: whether it is 2 or less, as both separators are.
 fn low_bytes(word: [u8; 8]) -> u64 {
-    const EACH: u64 = u64::MAX / 255;
-    const HIGH: u64 = EACH << 7;
+    const ONES: u64 = u64::MAX / 255;
+    const HIGH_BITS: u64 = ONES << 7;
     let word = u64::from_le_bytes(word);
     // Adding 125 to the lower seven bits sets the high bit of each byte that is 3 or more, without a carry into the
     // next byte.
-    let more = ((word & !HIGH) + EACH * (128 - 3)) | word;
+    let above_two = ((word & !HIGH_BITS) + ONES * (128 - 3)) | word;
     // Collects the high bits in one byte.
-    ((!more & HIGH) >> 7).wrapping_mul(0x0102_0408_1020_4080) >> 56
+    ((!above_two & HIGH_BITS) >> 7).wrapping_mul(0x0102_0408_1020_4080) >> 56
 }
 
 #[cfg(test)]
@@ -193,7 +193,7 @@ mod tests {
     fn each_message_is_read_anew() {
         let mut index = PropertyIndex::default();
         assert_eq!(index.value(b"a\x01one", b"a"), Some(&b"one"[..]));
-        index.forget();
+        index.reset();
         assert_eq!(index.value(b"b\x01two", b"a"), None);
         assert_eq!(index.value(b"b\x01two", b"b"), Some(&b"two"[..]));
     }

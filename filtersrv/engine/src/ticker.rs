@@ -1,5 +1,5 @@
-//! The clock for running filters: a thread that increases the epoch every millisecond while a filter runs, and sleeps
-//! otherwise.
+//! A thread that increments wasmtime's epoch every millisecond while any WebAssembly filter runs, and is parked
+//! otherwise. Epoch deadlines are how a filter that exceeds its time limit is interrupted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 /// Length of an epoch.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// The thread sleeps after this many ticks without a running filter. To wake it for each of many short runs would
-/// cost more than these ticks.
-const BEFORE_REST: u32 = 16;
+/// After waking, the thread ticks at least this often before it parks again. Waking it for each of many short runs
+/// would cost more than these ticks.
+const MIN_TICKS_BEFORE_PARK: u32 = 16;
 
 #[derive(Debug)]
 struct Shared {
@@ -18,7 +18,7 @@ struct Shared {
     stop: AtomicBool,
 }
 
-/// The thread. Ends when this is dropped.
+/// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Ticker {
     shared: Arc<Shared>,
@@ -32,13 +32,14 @@ impl Ticker {
             running: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
         });
-        let seen = shared.clone();
+        let state = shared.clone();
         let handle = thread::Builder::new()
             .name("filter-ticker".to_owned())
             .spawn(move || {
-                let mut ticks = BEFORE_REST;
-                while !seen.stop.load(Ordering::Acquire) {
-                    if seen.running.load(Ordering::Acquire) == 0 && ticks >= BEFORE_REST {
+                let mut ticks = MIN_TICKS_BEFORE_PARK;
+                while !state.stop.load(Ordering::Acquire) {
+                    if state.running.load(Ordering::Acquire) == 0 && ticks >= MIN_TICKS_BEFORE_PARK
+                    {
                         // Returns at once if a filter has run since the last call.
                         thread::park();
                         ticks = 0;
@@ -56,11 +57,11 @@ impl Ticker {
     }
 
     /// Keeps the clock running until the result is dropped.
-    pub(crate) fn run(self: &Arc<Self>) -> Running {
+    pub(crate) fn keep_ticking(self: &Arc<Self>) -> TickerGuard {
         if self.shared.running.fetch_add(1, Ordering::AcqRel) == 0 {
             self.thread.unpark();
         }
-        Running {
+        TickerGuard {
             ticker: self.clone(),
         }
     }
@@ -75,11 +76,11 @@ impl Drop for Ticker {
 
 /// The clock runs as long as this exists.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct TickerGuard {
     ticker: Arc<Ticker>,
 }
 
-impl Drop for Running {
+impl Drop for TickerGuard {
     fn drop(&mut self) {
         self.ticker.shared.running.fetch_sub(1, Ordering::AcqRel);
     }
@@ -99,23 +100,23 @@ mod tests {
             counter.fetch_add(1, Ordering::SeqCst);
         };
         let ticker = Arc::new(Ticker::start(tick).unwrap());
-        let seen = || ticks.load(Ordering::SeqCst);
-        assert_eq!(seen(), 0, "nothing has run yet");
+        let state = || ticks.load(Ordering::SeqCst);
+        assert_eq!(state(), 0, "nothing has run yet");
         for _ in 0..3 {
-            let (one, other) = (ticker.run(), ticker.run());
+            let (one, other) = (ticker.keep_ticking(), ticker.keep_ticking());
             drop(one);
             // The second guard keeps the clock running.
-            let (before, begin) = (seen(), Instant::now());
-            while seen() < before + 5 {
+            let (before, begin) = (state(), Instant::now());
+            while state() < before + 5 {
                 assert!(begin.elapsed() < Duration::from_secs(30), "it stands still");
                 thread::sleep(TICK);
             }
             drop(other);
             let begin = Instant::now();
-            let mut before = seen();
+            let mut before = state();
             let at_rest = loop {
                 thread::sleep(TICK * 30);
-                match seen() {
+                match state() {
                     now if now == before => break now,
                     now => before = now,
                 }

@@ -1,9 +1,10 @@
-//! The functions of WASI preview 1, which the runtimes of Go and other languages import. They reveal nothing, so that a filter stays
-//! a pure function: there are no files or sockets, the clock stands still, and random bytes are zeros.
+//! Stubs for WASI preview 1, which WebAssembly filters written in Go and other languages import. The stubs keep a
+//! filter a pure function: there are no files or sockets, the clock is constant, and random bytes are zeros. Standard
+//! output and standard error go to the log.
 
 use wasmtime::{FuncType, Linker, Val, ValType};
 
-use crate::host::{Guest, Host, slice, slice_mut, split, store};
+use crate::host::{Guest, Host, guest_slice, guest_slice_mut, memory_and_host, write_to_guest};
 use crate::printed::Stream;
 
 /// Module name of the imports.
@@ -11,7 +12,7 @@ pub(crate) const MODULE: &str = "wasi_snapshot_preview1";
 /// The only function that returns no error number.
 pub(crate) const EXIT: &str = "proc_exit";
 
-/// All functions, by the bits of their integer parameters.
+/// All WASI functions, grouped by signature: the bit widths of the parameters, and the names separated by spaces.
 const FUNCTIONS: &[(&[u8], &str)] = &[
     (&[], "sched_yield"),
     (&[32], "fd_close fd_datasync fd_sync proc_exit proc_raise"),
@@ -42,8 +43,8 @@ const SUCCESS: i32 = 0;
 const BAD_FILE: i32 = 8;
 const BAD_ADDRESS: i32 = 21;
 
-/// What every clock shows, in nanoseconds. Go's runtime does not start at 0.
-const TIME: u64 = 1_000_000_000;
+/// The constant value of every clock. It is not 0, because Go's runtime would refuse to start.
+const FIXED_TIME_NANOS: u64 = 1_000_000_000;
 
 /// A host function cannot be interrupted, so a write takes only this many buffers and bytes. The guest then writes the rest.
 const MAX_BUFFERS: i32 = 64;
@@ -57,14 +58,14 @@ pub(crate) fn parameter_bits(function: &str) -> Option<&'static [u8]> {
     found.map(|(bits, _)| *bits)
 }
 
-/// The error number of an action that fails only on a bad pointer.
+/// Runs `action` on the guest's memory, and returns the WASI errno. `None` from `action` means a bad pointer.
 fn errno(guest: &mut Guest<'_>, action: impl FnOnce(&mut [u8], &mut Host) -> Option<()>) -> i32 {
-    let done = split(guest).and_then(|(memory, host)| action(memory, host));
+    let done = memory_and_host(guest).and_then(|(memory, host)| action(memory, host));
     done.map_or(BAD_ADDRESS, |()| SUCCESS)
 }
 
 fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
-    slice_mut(memory, at, length).map(|out| out.fill(0))
+    guest_slice_mut(memory, at, length).map(|out| out.fill(0))
 }
 
 fn empty_list(mut guest: Guest<'_>, count: i32, bytes: i32) -> i32 {
@@ -75,7 +76,7 @@ fn empty_list(mut guest: Guest<'_>, count: i32, bytes: i32) -> i32 {
 
 fn time(mut guest: Guest<'_>, _clock: i32, _precision: i64, out: i32) -> i32 {
     errno(&mut guest, |memory, _| {
-        store(memory, out, &TIME.to_le_bytes())
+        write_to_guest(memory, out, &FIXED_TIME_NANOS.to_le_bytes())
     })
 }
 
@@ -84,7 +85,7 @@ fn random(mut guest: Guest<'_>, out: i32, length: i32) -> i32 {
 }
 
 /// Returns at once, without events. It must not fail, since Go's runtime also polls during a garbage collection.
-fn poll(mut guest: Guest<'_>, _wanted: i32, _events: i32, _count: i32, out: i32) -> i32 {
+fn poll(mut guest: Guest<'_>, _subscriptions: i32, _events: i32, _count: i32, out: i32) -> i32 {
     errno(&mut guest, |memory, _| zero(memory, out, 4))
 }
 
@@ -96,22 +97,22 @@ fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) ->
     };
     errno(&mut guest, |memory, host| {
         let (words, _) =
-            slice(memory, buffers, count.min(MAX_BUFFERS).checked_mul(8)?)?.as_chunks();
+            guest_slice(memory, buffers, count.min(MAX_BUFFERS).checked_mul(8)?)?.as_chunks();
         let mut written = 0;
         for [at, length] in words.as_chunks().0 {
-            let bytes = slice(memory, i32::from_le_bytes(*at), i32::from_le_bytes(*length))?;
+            let bytes = guest_slice(memory, i32::from_le_bytes(*at), i32::from_le_bytes(*length))?;
             let bytes = bytes.get(..MAX_WRITE - written).unwrap_or(bytes);
             host.print(stream, bytes);
             written += bytes.len();
         }
-        store(memory, out, &(written as u32).to_le_bytes())
+        write_to_guest(memory, out, &(written as u32).to_le_bytes())
     })
 }
 
 fn exit(mut guest: Guest<'_>, status: i32) -> wasmtime::Result<()> {
-    let last_words = &mut guest.data_mut().last_words;
-    let why = last_words.get_or_insert_with(|| format!("it exited with status {status}"));
-    Err(wasmtime::Error::msg(why.clone()))
+    let panic_text = &mut guest.data_mut().panic_text;
+    let reason = panic_text.get_or_insert_with(|| format!("it exited with status {status}"));
+    Err(wasmtime::Error::msg(reason.clone()))
 }
 
 /// Defines all functions as failing, and then replaces those that a runtime needs.
