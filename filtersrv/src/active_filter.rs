@@ -1,5 +1,5 @@
-//! A filter in use by a group for a topic: its code, its instance, its statistics, and how long it is paused after
-//! a time-out.
+//! `ActiveFilter`: the run-time state of a filter that a consumer group uses for a topic. It holds the compiled code (a
+//! WebAssembly module or an expression), the sandbox instance, statistics, and the backoff after a timeout.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,33 +12,34 @@ use minimq_filter_engine::{Deployment, FilterContext, FilterHash, Instance, Inst
 use minimq_protocol::body::FilterStats;
 use parking_lot::Mutex;
 
-use crate::evaluator::{Code, Evaluator};
-use crate::statistics::{Counts, Statistics};
+use crate::evaluator::{Evaluator, FilterCode};
+use crate::statistics::{BatchCounts, Statistics};
 
-/// How long a filter is paused after it has timed out: at first, and at most. The pause doubles each time.
-const BACK_OFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// A filter is considered quick after this many consecutive batches that each took less than this time.
-const QUICK: (u32, Duration) = (16, Duration::from_micros(500));
+/// The first and the longest pause of a filter that has timed out. The pause doubles each time.
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// A filter is considered fast after this many consecutive batches that each took less than this time.
+const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
 /// After this many consecutive failures, a filter is reported as failing.
-const FAILING: u64 = 20;
-/// A queue counts as blocked for this long after a pull has failed again at the same message. Consumers repeat it within seconds.
-const BLOCKED: Duration = Duration::from_secs(60);
+const FAILING_THRESHOLD: u64 = 20;
+/// A queue counts as blocked for this long after a second pull has failed at the same message. Consumers retry within
+/// seconds.
+const BLOCKED_WINDOW: Duration = Duration::from_secs(60);
 
 /// The topic and group that use a filter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct FilterKey {
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for FilterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ConsumerGroup: {} Topic: {}", self.group, self.topic)
     }
 }
 
 /// The instance of a filter. Locked while it processes messages.
-pub(crate) type Slot = Arc<tokio::sync::Mutex<Option<Instance>>>;
+pub(crate) type InstanceSlot = Arc<tokio::sync::Mutex<Option<Instance>>>;
 
 #[derive(Debug, Default)]
 struct BackOff {
@@ -48,7 +49,7 @@ struct BackOff {
 
 /// The message at which the last pull of a queue failed.
 #[derive(Debug)]
-struct Obstacle {
+struct FailedMessage {
     offset: i64,
     failed_at: Instant,
     is_repeated: bool,
@@ -56,25 +57,25 @@ struct Obstacle {
 
 /// A filter in use.
 pub(crate) struct ActiveFilter {
-    pub(crate) key: Key,
+    pub(crate) key: FilterKey,
     pub(crate) class_name: Arc<str>,
-    /// `None` if a consumer has uploaded it.
+    /// The parameters of a filter that an operator has deployed. `None` if a consumer has uploaded the filter.
     pub(crate) deployment: Option<Arc<Deployment>>,
     pub(crate) reads_bodies: bool,
-    pub(crate) code: Code,
-    slot: Slot,
+    pub(crate) code: FilterCode,
+    slot: InstanceSlot,
     statistics: Mutex<Statistics>,
     back_off: Mutex<BackOff>,
-    /// By queue id.
-    obstacles: Mutex<HashMap<i32, Obstacle>>,
-    /// The number of consecutive quick batches.
-    quick: AtomicU32,
-    /// How many messages its last batch had for each one that it kept.
+    /// The last failure in each queue, by queue id.
+    failed_messages: Mutex<HashMap<i32, FailedMessage>>,
+    /// The number of consecutive fast batches.
+    fast_streak: AtomicU32,
+    /// The ratio of evaluated to kept messages in the last batch.
     read_per_kept: AtomicU32,
 }
 
 impl ActiveFilter {
-    pub(crate) fn new(key: Key, class_name: Arc<str>, code: impl Into<Code>) -> Self {
+    pub(crate) fn new(key: FilterKey, class_name: Arc<str>, code: impl Into<FilterCode>) -> Self {
         let code = code.into();
         Self {
             key,
@@ -82,16 +83,16 @@ impl ActiveFilter {
             deployment: None,
             reads_bodies: code.reads_bodies(),
             code,
-            slot: Slot::default(),
+            slot: InstanceSlot::default(),
             statistics: Mutex::default(),
             back_off: Mutex::default(),
-            obstacles: Mutex::default(),
-            quick: AtomicU32::new(0),
+            failed_messages: Mutex::default(),
+            fast_streak: AtomicU32::new(0),
             read_per_kept: AtomicU32::new(1),
         }
     }
 
-    /// The same filter with an instance, statistics and pauses of its own.
+    /// A copy for a test run, with its own instance, statistics and backoff.
     pub(crate) fn for_trial(&self) -> Self {
         Self {
             deployment: self.deployment.clone(),
@@ -104,21 +105,20 @@ impl ActiveFilter {
         self.code.hash()
     }
 
-    /// Its instance.
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &InstanceSlot {
         &self.slot
     }
 
-    /// A module uses the instance in the slot, or a new one if there is none or it must be replaced. `limit` replaces the engine's
-    /// time limit for a message.
+    /// Prepares to evaluate messages. A WebAssembly module reuses the instance in `slot`, or gets a new one if that is
+    /// missing or unusable. `limit` overrides the engine's time limit for a message.
     pub(crate) fn evaluator<'s>(
         &'s self,
         slot: &'s mut Option<Instance>,
         limit: Option<Duration>,
     ) -> Result<Evaluator<'s>, Explained<InstanceError>> {
         let module = match &self.code {
-            Code::Module(module) => module,
-            Code::Expression(expression) => return Ok(Evaluator::Expression(expression)),
+            FilterCode::Module(module) => module,
+            FilterCode::Expression(expression) => return Ok(Evaluator::Expression(expression)),
         };
         // Drop the old instance first, because it counts towards the limits for the new one.
         let old = slot.take().filter(|instance| !instance.is_spent());
@@ -141,35 +141,36 @@ impl ActiveFilter {
     }
 
     /// Drops the instance if it is not in use.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn drop_idle_instance(&self) {
         if let Ok(mut slot) = self.slot.try_lock() {
             *slot = None;
         }
     }
 
-    /// Pauses the filter, because it has timed out.
-    pub(crate) fn timed_out(&self, now: Instant, offset: i64, reason: &str) {
-        // The batch is counted only at its end, and whoever sees the pause before that needs its cause.
+    /// Pauses the filter, because it has timed out or failed to start.
+    pub(crate) fn start_backoff(&self, now: Instant, offset: i64, reason: &str) {
+        // Record the error now: the batch's statistics are added only at its end, and a pull that sees the backoff
+        // earlier needs the cause.
         self.statistics.lock().last_error = Some(format!("queue offset {offset}: {reason}"));
         let mut back_off = self.back_off.lock();
-        back_off.wait = (back_off.wait * 2).clamp(BACK_OFF.0, BACK_OFF.1);
+        back_off.wait = (back_off.wait * 2).clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
         back_off.until = Some(now + back_off.wait);
     }
 
-    /// Ends the pauses, because a batch ended within its time.
-    pub(crate) fn was_in_time(&self) {
+    /// Clears the backoff after a batch without a timeout.
+    pub(crate) fn reset_backoff(&self) {
         *self.back_off.lock() = BackOff::default();
     }
 
     /// Records the queue offset at which a batch failed, or that it did not.
-    pub(crate) fn ended(&self, queue_id: i32, failed_offset: Option<i64>) {
-        let mut obstacles = self.obstacles.lock();
-        let before = obstacles.remove(&queue_id);
+    pub(crate) fn record_batch_end(&self, queue_id: i32, failed_offset: Option<i64>) {
+        let mut failed_messages = self.failed_messages.lock();
+        let before = failed_messages.remove(&queue_id);
         if let Some(offset) = failed_offset {
             let is_repeated = before.is_some_and(|before| before.offset == offset);
-            obstacles.insert(
+            failed_messages.insert(
                 queue_id,
-                Obstacle {
+                FailedMessage {
                     offset,
                     failed_at: Instant::now(),
                     is_repeated,
@@ -181,51 +182,51 @@ impl ActiveFilter {
     /// Whether a queue cannot get past a message, however well the filter works on other queues.
     fn blocks_a_queue(&self, now: Instant) -> bool {
         let blocks =
-            |obstacle: &Obstacle| obstacle.is_repeated && now < obstacle.failed_at + BLOCKED;
-        self.obstacles.lock().values().any(blocks)
+            |failed: &FailedMessage| failed.is_repeated && now < failed.failed_at + BLOCKED_WINDOW;
+        self.failed_messages.lock().values().any(blocks)
     }
 
     /// Records how long a batch took.
-    pub(crate) fn took(&self, time: Duration) {
+    pub(crate) fn record_duration(&self, time: Duration) {
         // Batches of a filter run one after the other, so no update is lost.
-        let row = if time < QUICK.1 {
-            self.quick.load(Ordering::Relaxed).saturating_add(1)
+        let streak = if time < FAST_THRESHOLD.1 {
+            self.fast_streak.load(Ordering::Relaxed).saturating_add(1)
         } else {
             0
         };
-        self.quick.store(row, Ordering::Relaxed);
+        self.fast_streak.store(streak, Ordering::Relaxed);
     }
 
-    /// Records that a batch has kept so many of the messages that it has decided.
-    pub(crate) fn kept(&self, kept: u64, decided: u64) {
-        let ratio = u32::try_from(decided / kept.max(1)).unwrap_or(u32::MAX);
+    /// Records that a batch has kept `record_selectivity` of `decided` messages.
+    pub(crate) fn record_selectivity(&self, record_selectivity: u64, decided: u64) {
+        let ratio = u32::try_from(decided / record_selectivity.max(1)).unwrap_or(u32::MAX);
         self.read_per_kept.store(ratio.max(1), Ordering::Relaxed);
     }
 
-    /// How many messages it probably needs to keep `count` of them.
-    pub(crate) fn needs_for(&self, count: u32) -> u32 {
+    /// Estimates how many messages must be read for the filter to keep `count`.
+    pub(crate) fn estimate_reads_for(&self, count: u32) -> u32 {
         count.saturating_mul(self.read_per_kept.load(Ordering::Relaxed))
     }
 
-    /// Whether its last batches were all quick.
-    pub(crate) fn is_quick(&self) -> bool {
-        self.quick.load(Ordering::Relaxed) >= QUICK.0
+    /// Whether the recent batches were all fast, so that the filter may run on the connection's task.
+    pub(crate) fn is_fast(&self) -> bool {
+        self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
     }
 
-    /// How much longer it is paused.
-    pub(crate) fn backs_off(&self, now: Instant) -> Option<Duration> {
+    /// The rest of the pause, or `None` if the filter is not paused.
+    pub(crate) fn remaining_backoff(&self, now: Instant) -> Option<Duration> {
         let until = self.back_off.lock().until?;
         Some(until.saturating_duration_since(now)).filter(|wait| !wait.is_zero())
     }
 
     /// Adds the statistics of a batch.
-    pub(crate) fn count(&self, counts: Counts) {
+    pub(crate) fn record_counts(&self, counts: BatchCounts) {
         self.statistics.lock().add(counts);
     }
 
-    /// Says so if it is paused.
-    pub(crate) fn why_paused(&self) -> Option<String> {
-        let wait = self.backs_off(Instant::now())?.as_millis().max(1);
+    /// An error message if the filter is paused.
+    pub(crate) fn backoff_reason(&self) -> Option<String> {
+        let wait = self.remaining_backoff(Instant::now())?.as_millis().max(1);
         let error = self
             .statistics
             .lock()
@@ -237,32 +238,32 @@ impl ActiveFilter {
         ))
     }
 
-    /// Its statistics. `users` is the number of connections that uploaded it.
-    pub(crate) fn figures(&self, users: usize, now: Instant) -> FilterStats {
+    /// The filter's statistics. `uploaders` is the number of connections that uploaded it.
+    pub(crate) fn stats(&self, uploaders: usize, now: Instant) -> FilterStats {
         let memory = self
             .slot
             .try_lock()
             .map_or(0, |slot| slot.as_ref().map_or(0, Instance::memory));
-        let backs_off = self.backs_off(now).is_some();
-        let sums = self.statistics.lock();
+        let backs_off = self.remaining_backoff(now).is_some();
+        let totals = self.statistics.lock();
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         FilterStats {
             class_name: self.class_name.to_string(),
             consumer_group: self.key.group.to_string(),
-            dropped: number(sums.dropped),
-            failed: number(sums.failed),
-            failures_in_a_row: number(sums.failures_in_a_row),
+            dropped: number(totals.dropped),
+            failed: number(totals.failed),
+            failures_in_a_row: number(totals.failures_in_a_row),
             hash: self.hash().to_string(),
-            last_error: sums.last_error.clone(),
-            matched: number(sums.matched),
+            last_error: totals.last_error.clone(),
+            matched: number(totals.matched),
             memory: number(memory as u64),
             module_size: number(self.code.size() as u64),
-            p50_nanos: number(sums.quantile(0.5)),
-            p99_nanos: number(sums.quantile(0.99)),
-            received: number(sums.received()),
+            p50_nanos: number(totals.quantile(0.5)),
+            p99_nanos: number(totals.quantile(0.99)),
+            received: number(totals.received()),
             state: match (
                 backs_off,
-                sums.failures_in_a_row >= FAILING || self.blocks_a_queue(now),
+                totals.failures_in_a_row >= FAILING_THRESHOLD || self.blocks_a_queue(now),
             ) {
                 (true, _) => "backing off",
                 (_, true) => "failing",
@@ -270,31 +271,31 @@ impl ActiveFilter {
             }
             .to_owned(),
             topic: self.key.topic.to_string(),
-            users: number(users as u64),
+            users: number(uploaders as u64),
         }
     }
 
     /// Logs the statistics if they have changed.
-    pub(crate) fn log_news(&self, users: usize, now: Instant) {
-        if !self.statistics.lock().take_news() {
+    pub(crate) fn log_stats_if_changed(&self, uploaders: usize, now: Instant) {
+        if !self.statistics.lock().take_changed() {
             return;
         }
-        let figures = self.figures(users, now);
+        let stats = self.stats(uploaders, now);
         tracing::info!(
-            topic = figures.topic,
-            group = figures.consumer_group,
-            class = figures.class_name,
-            received = figures.received,
-            matched = figures.matched,
-            dropped = figures.dropped,
-            failed = figures.failed,
-            p50_ns = figures.p50_nanos,
-            p99_ns = figures.p99_nanos,
-            memory = figures.memory,
-            state = figures.state,
-            hash = figures.hash,
-            users = figures.users,
-            last_error = figures.last_error,
+            topic = stats.topic,
+            group = stats.consumer_group,
+            class = stats.class_name,
+            received = stats.received,
+            matched = stats.matched,
+            dropped = stats.dropped,
+            failed = stats.failed,
+            p50_ns = stats.p50_nanos,
+            p99_ns = stats.p99_nanos,
+            memory = stats.memory,
+            state = stats.state,
+            hash = stats.hash,
+            users = stats.users,
+            last_error = stats.last_error,
             "filter"
         );
     }
@@ -321,7 +322,7 @@ mod tests {
         let text = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\"))
             (func (export \"filter\") (result i32) i32.const 1))";
         let engine = Engine::new(EngineConfig::default()).unwrap();
-        let key = Key {
+        let key = FilterKey {
             topic: "T".into(),
             group: "G".into(),
         };
@@ -331,69 +332,73 @@ mod tests {
     #[test]
     fn a_filter_that_times_out_is_paused_for_one_to_thirty_seconds() {
         let (filter, mut now) = (filter(), Instant::now());
-        assert_eq!(filter.backs_off(now), None);
+        assert_eq!(filter.remaining_backoff(now), None);
         for seconds in [1, 2, 4, 8, 16, 30, 30] {
-            filter.timed_out(now, 7, "why");
+            filter.start_backoff(now, 7, "why");
             let wait = Duration::from_secs(seconds);
-            assert_eq!(filter.backs_off(now), Some(wait));
-            assert_eq!(filter.figures(0, now).state, "backing off");
+            assert_eq!(filter.remaining_backoff(now), Some(wait));
+            assert_eq!(filter.stats(0, now).state, "backing off");
             now += wait;
-            assert_eq!(filter.backs_off(now), None, "it gets another chance");
+            assert_eq!(
+                filter.remaining_backoff(now),
+                None,
+                "it gets another chance"
+            );
         }
-        filter.was_in_time();
-        filter.timed_out(now, 7, "why");
-        assert_eq!(filter.backs_off(now), Some(Duration::from_secs(1)));
+        filter.reset_backoff();
+        filter.start_backoff(now, 7, "why");
+        assert_eq!(filter.remaining_backoff(now), Some(Duration::from_secs(1)));
     }
 
     #[test]
     fn a_pause_has_its_cause_before_the_batch_is_counted() {
         let (filter, now) = (filter(), Instant::now());
-        filter.timed_out(now, 7, "why");
-        let figures = filter.figures(1, now);
-        assert_eq!(figures.state, "backing off");
-        assert_eq!(figures.last_error.as_deref(), Some("queue offset 7: why"));
+        filter.start_backoff(now, 7, "why");
+        let stats = filter.stats(1, now);
+        assert_eq!(stats.state, "backing off");
+        assert_eq!(stats.last_error.as_deref(), Some("queue offset 7: why"));
     }
 
     #[test]
     fn a_filter_is_quick_after_several_quick_batches_until_a_slow_one() {
         let filter = filter();
-        let quick = || {
+        let fast_streak = || {
             for _ in 0..15 {
-                filter.took(Duration::from_micros(400));
+                filter.record_duration(Duration::from_micros(400));
             }
         };
-        quick();
-        assert!(!filter.is_quick());
-        filter.took(Duration::ZERO);
-        assert!(filter.is_quick());
-        filter.took(Duration::from_micros(500));
-        assert!(!filter.is_quick());
-        quick();
-        assert!(!filter.is_quick(), "it begins anew");
+        fast_streak();
+        assert!(!filter.is_fast());
+        filter.record_duration(Duration::ZERO);
+        assert!(filter.is_fast());
+        filter.record_duration(Duration::from_micros(500));
+        assert!(!filter.is_fast());
+        fast_streak();
+        assert!(!filter.is_fast(), "it begins anew");
     }
 
     #[test]
     fn with_twenty_failures_in_a_row_it_is_called_failing() {
         let (filter, now) = (filter(), Instant::now());
         let fail = |times| {
-            filter.count(Counts {
+            filter.record_counts(BatchCounts {
                 failed: times,
-                failed_at_end: times,
+                trailing_failures: times,
                 error: Some("queue offset 7: why".to_owned()),
-                ..Counts::default()
+                ..BatchCounts::default()
             })
         };
         fail(19);
-        assert_eq!(filter.figures(1, now).state, "active");
+        assert_eq!(filter.stats(1, now).state, "active");
         fail(1);
-        let figures = filter.figures(1, now);
-        assert_eq!((figures.state.as_str(), figures.users), ("failing", 1));
-        assert_eq!(figures.last_error.as_deref(), Some("queue offset 7: why"));
-        filter.count(Counts {
+        let stats = filter.stats(1, now);
+        assert_eq!((stats.state.as_str(), stats.users), ("failing", 1));
+        assert_eq!(stats.last_error.as_deref(), Some("queue offset 7: why"));
+        filter.record_counts(BatchCounts {
             matched: 1,
-            ..Counts::default()
+            ..BatchCounts::default()
         });
-        assert_eq!(filter.figures(1, now).state, "active");
+        assert_eq!(filter.stats(1, now).state, "active");
     }
 
     /// Collects log output.
@@ -421,17 +426,17 @@ mod tests {
             .finish();
         tracing::subscriber::with_default(subscriber, || {
             let now = Instant::now();
-            filter.log_news(1, now);
+            filter.log_stats_if_changed(1, now);
             assert!(log.0.lock().is_empty(), "it has seen nothing yet");
-            filter.count(Counts {
+            filter.record_counts(BatchCounts {
                 matched: 2,
                 dropped: 5,
                 failed: 1,
-                failed_at_end: 1,
+                trailing_failures: 1,
                 nanos: vec![300; 8],
                 error: Some("no price".to_owned()),
             });
-            filter.log_news(3, now);
+            filter.log_stats_if_changed(3, now);
             let lines = String::from_utf8(std::mem::take(&mut *log.0.lock())).unwrap();
             for figure in [
                 "topic=\"T\" group=\"G\" class=\"C\"",
@@ -445,7 +450,7 @@ mod tests {
                 assert!(lines.contains(figure), "{figure}: {lines}");
             }
             assert_eq!(lines.lines().count(), 1, "{lines}");
-            filter.log_news(3, now);
+            filter.log_stats_if_changed(3, now);
             assert!(log.0.lock().is_empty(), "nothing new");
         });
     }
@@ -453,13 +458,13 @@ mod tests {
     #[test]
     fn an_unused_instance_is_dropped_and_created_again() {
         let filter = filter();
-        let memory = || filter.figures(0, Instant::now()).memory;
+        let memory = || filter.stats(0, Instant::now()).memory;
         assert_eq!(memory(), 0);
         filter
             .evaluator(&mut filter.slot().try_lock().unwrap(), None)
             .unwrap();
         assert_eq!(memory(), 65_536);
-        filter.rest();
+        filter.drop_idle_instance();
         assert_eq!(memory(), 0);
         filter
             .evaluator(&mut filter.slot().try_lock().unwrap(), None)

@@ -1,10 +1,10 @@
 //! Passes the messages of a pull through a filter. Each filter processes one batch at a time, within a time limit.
 //! Kept messages are slices of the broker's answer, byte for byte.
 //!
-//! Filters run on a limited number of threads. But handing a batch to another thread and back takes many times longer
-//! than an ordinary filter needs for it. So a filter that has been quick runs directly on the connection's task, with
-//! such a short time limit that other connections do not notice. If a batch exceeds this limit, the rest of it and
-//! the next batches of this filter run on the threads.
+//! Filters run on a limited pool of blocking threads. But handing a batch to another thread and back takes many times
+//! longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's task, with a
+//! time limit so short that other connections do not notice. If a batch exceeds that limit, its remaining messages and
+//! the filter's next batches run on the pool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,17 +20,17 @@ use tokio::sync::Semaphore;
 use crate::active_filter::ActiveFilter;
 use crate::config::ErrorPolicy;
 use crate::evaluator::EvaluationError;
-use crate::statistics::Counts;
+use crate::statistics::BatchCounts;
 
 /// Time limits for a filter that runs on the connection's task.
-const AT_ONCE: Times = Times {
+const INLINE_LIMITS: TimeLimits = TimeLimits {
     message: Some(Duration::from_millis(1)),
     batch: Duration::from_millis(2),
 };
 
 /// Time limits of a batch.
 #[derive(Debug, Clone, Copy)]
-struct Times {
+struct TimeLimits {
     /// Processor time for a message. If it takes longer, it is left undecided. `None`: the engine's limit applies,
     /// and exceeding it is a failure.
     message: Option<Duration>,
@@ -40,7 +40,7 @@ struct Times {
 
 /// How a batch ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BatchEnd {
     /// Every message is decided.
     All,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
@@ -49,15 +49,15 @@ pub(crate) enum End {
     Failed {
         /// Queue offset.
         offset: i64,
-        /// Why.
+        /// The error text.
         reason: String,
         /// Whether the filter has seen the message.
         has_started: bool,
     },
-    /// From some place on, the broker's answer does not consist of records.
-    Damaged {
+    /// The broker's answer has bytes that are not a valid record.
+    Corrupt {
         /// Queue offset after the last valid record, if there was one.
-        behind: Option<i64>,
+        next_offset: Option<i64>,
         /// What is wrong.
         reason: String,
     },
@@ -65,15 +65,15 @@ pub(crate) enum End {
 
 /// Result of a batch.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(crate) struct BatchResult {
     /// The kept records. Adjacent records are one slice.
     pub(crate) kept: Vec<Bytes>,
     /// For each message before the end, `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
-    /// Empty for a module.
+    /// Counts the values whose type did not fit a filter expression. Empty for a WebAssembly module.
     pub(crate) mismatches: MismatchTally,
-    /// How it ended.
-    pub(crate) end: End,
+    /// How the batch ended.
+    pub(crate) end: BatchEnd,
     /// Whether any message was decided.
     decided: bool,
 }
@@ -83,7 +83,7 @@ pub(crate) struct Batch {
 pub(crate) struct BatchRunner {
     threads: Arc<Semaphore>,
     policy: ErrorPolicy,
-    times: Times,
+    limits: TimeLimits,
 }
 
 impl BatchRunner {
@@ -92,7 +92,7 @@ impl BatchRunner {
         Self {
             threads: Arc::new(Semaphore::new(threads)),
             policy,
-            times: Times {
+            limits: TimeLimits {
                 message: None,
                 batch: budget,
             },
@@ -100,30 +100,31 @@ impl BatchRunner {
     }
 
     /// Passes the records in `body` through a filter. Waits first for the filter, then for a thread, so that batches
-    /// that wait for a slow filter do not occupy threads. The batch ends when it has kept `most` messages.
+    /// that wait for a slow filter do not occupy threads. The batch ends when it has kept `max_kept` messages.
     pub(crate) async fn run(
         &self,
         filter: &Arc<ActiveFilter>,
         body: Bytes,
-        most: u64,
-    ) -> Result<Batch, String> {
-        // The broker applies the policy of a deployed filter.
+        max_kept: u64,
+    ) -> Result<BatchResult, String> {
+        // For a filter that an operator has deployed, the broker applies the error policy, so every failure is reported
+        // to it.
         let policy = filter
             .deployment
             .as_ref()
             .map_or(self.policy, |_| ErrorPolicy::Fail);
         let mut slot = filter.slot().clone().lock_owned().await;
-        if filter.is_quick() {
-            let batch = run(filter, &mut slot, (&body, most), policy, AT_ONCE);
+        if filter.is_fast() {
+            let batch = run_batch(filter, &mut slot, (&body, max_kept), policy, INLINE_LIMITS);
             if batch.decided {
                 return Ok(batch);
             }
         }
         // The semaphore is never closed.
         let permit = self.threads.clone().acquire_owned().await;
-        let (filter, times) = (filter.clone(), self.times);
+        let (filter, limits) = (filter.clone(), self.limits);
         let work = move || {
-            let batch = run(&filter, &mut slot, (&body, most), policy, times);
+            let batch = run_batch(&filter, &mut slot, (&body, max_kept), policy, limits);
             drop((slot, permit));
             batch
         };
@@ -134,29 +135,29 @@ impl BatchRunner {
 }
 
 /// What a batch has collected so far.
-struct Collected<'b> {
+struct BatchProgress<'b> {
     body: &'b Bytes,
     kept: Vec<(usize, usize)>,
     /// How many more messages may be kept.
-    room: u64,
+    remaining: u64,
     verdicts: String,
-    counts: Counts,
+    counts: BatchCounts,
     mismatches: MismatchTally,
 }
 
-impl Collected<'_> {
+impl BatchProgress<'_> {
     fn keep(&mut self, begin: usize, end: usize) {
         self.verdicts.push('1');
-        self.room -= 1;
+        self.remaining -= 1;
         match self.kept.last_mut() {
             Some((_, last)) if *last == begin => *last = end,
             _ => self.kept.push((begin, end)),
         }
     }
 
-    fn failed(&mut self, offset: i64, reason: &str) {
+    fn record_failure(&mut self, offset: i64, reason: &str) {
         self.counts.failed += 1;
-        self.counts.failed_at_end += 1;
+        self.counts.trailing_failures += 1;
         self.counts.error = Some(format!("queue offset {offset}: {reason}"));
     }
 
@@ -170,133 +171,139 @@ impl Collected<'_> {
     }
 }
 
-fn run(
+fn run_batch(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
-    (body, most): (&Bytes, u64),
+    (body, max_kept): (&Bytes, u64),
     policy: ErrorPolicy,
-    times: Times,
-) -> Batch {
+    limits: TimeLimits,
+) -> BatchResult {
     let begin = Instant::now();
-    let mut collected = Collected {
+    let mut progress = BatchProgress {
         body,
         kept: Vec::new(),
-        room: most,
+        remaining: max_kept,
         verdicts: String::new(),
-        counts: Counts::default(),
+        counts: BatchCounts::default(),
         mismatches: MismatchTally::default(),
     };
-    let end = run_all(filter, slot, &mut collected, policy, times);
-    filter.took(begin.elapsed());
-    filter.kept(most - collected.room, collected.verdicts.len() as u64);
-    // After a large body it may hold much memory.
+    let end = evaluate_records(filter, slot, &mut progress, policy, limits);
+    filter.record_duration(begin.elapsed());
+    filter.record_selectivity(
+        max_kept - progress.remaining,
+        progress.verdicts.len() as u64,
+    );
+    // Drop a used-up instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
-    let decided = collected.counts.received() > 0 || !matches!(end, End::Undecided(_));
+    let decided = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
     if decided && let Some(Ok(first)) = split_records(body.clone()).next() {
-        let failed = if let End::Failed { offset, .. } = end {
+        let failed = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
         } else {
             None
         };
-        filter.ended(first.queue_id(), failed);
+        filter.record_batch_end(first.queue_id(), failed);
     }
-    let kept = collected.slices();
-    filter.count(collected.counts);
-    Batch {
+    let kept = progress.slices();
+    filter.record_counts(progress.counts);
+    BatchResult {
         kept,
-        verdicts: collected.verdicts,
-        mismatches: collected.mismatches,
+        verdicts: progress.verdicts,
+        mismatches: progress.mismatches,
         end,
         decided,
     }
 }
 
-fn run_all(
+fn evaluate_records(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
-    collected: &mut Collected<'_>,
+    progress: &mut BatchProgress<'_>,
     policy: ErrorPolicy,
-    times: Times,
-) -> End {
+    limits: TimeLimits,
+) -> BatchEnd {
     let begin = Instant::now();
-    let mut records = split_records(collected.body.clone());
-    let mut at = 0;
-    let mut behind = None;
+    let mut records = split_records(progress.body.clone());
+    let mut position = 0;
+    let mut next_offset = None;
     let mut next = records.next();
     while let Some(first) = &next {
         let offset = match first {
             Ok(view) => view.queue_offset(),
             Err(error) => {
-                return End::Damaged {
-                    behind,
+                return BatchEnd::Corrupt {
+                    next_offset,
                     reason: error.to_string(),
                 };
             }
         };
-        if collected.counts.received() > 0 && begin.elapsed() >= times.batch {
-            return End::Undecided(offset);
+        if progress.counts.received() > 0 && begin.elapsed() >= limits.batch {
+            return BatchEnd::Undecided(offset);
         }
-        let mut evaluator = match filter.evaluator(slot, times.message) {
+        let mut evaluator = match filter.evaluator(slot, limits.message) {
             Ok(evaluator) => evaluator,
-            Err(error) => return does_not_start(filter, collected, offset, &error),
+            Err(error) => return handle_start_failure(filter, progress, offset, &error),
         };
         // Processes messages until the instance must be replaced.
         let mut last = Instant::now();
         while let Some(Ok(view)) = &next {
-            if collected.counts.received() > 0 && last.duration_since(begin) >= times.batch {
-                return End::Undecided(view.queue_offset());
+            if progress.counts.received() > 0 && last.duration_since(begin) >= limits.batch {
+                return BatchEnd::Undecided(view.queue_offset());
             }
-            if collected.room == 0 {
-                filter.was_in_time();
-                return End::Undecided(view.queue_offset());
+            if progress.remaining == 0 {
+                filter.reset_backoff();
+                return BatchEnd::Undecided(view.queue_offset());
             }
-            if times.message.is_some() && evaluator.may_overrun(view) {
-                return End::Undecided(view.queue_offset());
+            if limits.message.is_some() && evaluator.may_overrun(view) {
+                return BatchEnd::Undecided(view.queue_offset());
             }
-            let verdict = evaluator.keeps(view, &mut collected.mismatches);
-            if times.message.is_some() && verdict.as_ref().is_err_and(EvaluationError::is_timeout) {
-                return End::Undecided(view.queue_offset());
+            let verdict = evaluator.keeps(view, &mut progress.mismatches);
+            if limits.message.is_some() && verdict.as_ref().is_err_and(EvaluationError::is_timeout)
+            {
+                return BatchEnd::Undecided(view.queue_offset());
             }
             let now = Instant::now();
-            collected
+            progress
                 .counts
                 .nanos
                 .push(now.duration_since(last).as_nanos() as u64);
             last = now;
-            let end = at + view.size();
-            if let Some(end) = decide(filter, collected, view, (at, end), verdict, policy) {
+            let end = position + view.size();
+            if let Some(end) =
+                record_verdict(filter, progress, view, (position, end), verdict, policy)
+            {
                 return end;
             }
-            behind = Some(view.queue_offset().saturating_add(1));
-            at = end;
+            next_offset = Some(view.queue_offset().saturating_add(1));
+            position = end;
             next = records.next();
             if evaluator.is_spent() {
                 break;
             }
         }
     }
-    filter.was_in_time();
-    End::All
+    filter.reset_backoff();
+    BatchEnd::All
 }
 
 /// Counts the decision about a message. Returns how the batch ends, if it ends here.
-fn decide(
+fn record_verdict(
     filter: &ActiveFilter,
-    collected: &mut Collected<'_>,
+    progress: &mut BatchProgress<'_>,
     view: &MessageView<Bytes>,
     (begin, end): (usize, usize),
     verdict: Result<bool, EvaluationError>,
     policy: ErrorPolicy,
-) -> Option<End> {
+) -> Option<BatchEnd> {
     let failure = match verdict {
         Ok(keep) => {
-            collected.counts.failed_at_end = 0;
+            progress.counts.trailing_failures = 0;
             if keep {
-                collected.counts.matched += 1;
-                collected.keep(begin, end);
+                progress.counts.matched += 1;
+                progress.keep(begin, end);
             } else {
-                collected.counts.dropped += 1;
-                collected.verdicts.push('0');
+                progress.counts.dropped += 1;
+                progress.verdicts.push('0');
             }
             return None;
         }
@@ -313,39 +320,39 @@ fn decide(
         id.escape_debug()
     );
     tracing::debug!(%reason, offset, topic = %filter.key.topic, group = %filter.key.group, "the filter failed");
-    collected.failed(offset, &reason);
+    progress.record_failure(offset, &reason);
     let timed_out = failure.is_timeout();
     if timed_out {
-        filter.timed_out(Instant::now(), offset, &reason);
+        filter.start_backoff(Instant::now(), offset, &reason);
     }
     match policy {
         ErrorPolicy::Fail => {
-            return Some(End::Failed {
+            return Some(BatchEnd::Failed {
                 offset,
                 reason,
                 has_started: true,
             });
         }
-        ErrorPolicy::Pass => collected.keep(begin, end),
-        ErrorPolicy::Drop => collected.verdicts.push('0'),
+        ErrorPolicy::Pass => progress.keep(begin, end),
+        ErrorPolicy::Drop => progress.verdicts.push('0'),
     }
     // A filter that has timed out gets no more messages now, whatever the policy, because others need the thread.
-    timed_out.then(|| End::Undecided(offset.saturating_add(1)))
+    timed_out.then(|| BatchEnd::Undecided(offset.saturating_add(1)))
 }
 
 /// Without an instance no message can be decided, so the pull fails, whatever the policy.
-fn does_not_start(
+fn handle_start_failure(
     filter: &ActiveFilter,
-    collected: &mut Collected<'_>,
+    progress: &mut BatchProgress<'_>,
     offset: i64,
     refusal: &Explained<InstanceError>,
-) -> End {
+) -> BatchEnd {
     let reason = format!("the filter does not start: {refusal}");
     if matches!(refusal.error, InstanceError::Start(_)) {
-        filter.timed_out(Instant::now(), offset, &reason);
-        collected.counts.error = Some(format!("queue offset {offset}: {reason}"));
+        filter.start_backoff(Instant::now(), offset, &reason);
+        progress.counts.error = Some(format!("queue offset {offset}: {reason}"));
     }
-    End::Failed {
+    BatchEnd::Failed {
         offset,
         reason,
         has_started: false,

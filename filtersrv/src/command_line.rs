@@ -1,4 +1,5 @@
-//! The program `mqfiltersrv`: options, start, the line it prints when it is ready, and the end.
+//! The entry point of `mqfiltersrv`, the filter server: parses options, loads the configuration, starts the server,
+//! prints the ready line, and shuts down on a signal.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -43,43 +44,46 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn start(arguments: &Arguments) -> Result<(), String> {
-    let begin = Instant::now();
-    let config = load(arguments)?;
+    let started_at = Instant::now();
+    let config = load_config(arguments)?;
     if arguments.options.prints(&config) {
         return Ok(());
     }
     if arguments.test {
         return arguments.options.test(&config, || check(&config.get()));
     }
-    let _logging = logging::init(&config.get().logging, "filtersrv").map_err(text)?;
+    let _logging = logging::init(&config.get().logging, "filtersrv").map_err(error_text)?;
     arguments.options.announce_file();
     program::warn_and_raise_limits(&config);
     let blocking = config.get().threads() + 8;
-    program::block_on("filtersrv", blocking, serve(&config, begin))
+    program::block_on("filtersrv", blocking, serve(&config, started_at))
 }
 
-/// What a start would refuse.
-fn check(keys: &FiltersrvConfig) -> Result<(), String> {
-    keys.logging
+/// Implements `-t`: reports what would make startup fail, without starting or writing anything.
+fn check(settings: &FiltersrvConfig) -> Result<(), String> {
+    settings
+        .logging
         .folder
         .as_deref()
         .map_or(Ok(()), program::check_folder)?;
-    let users = keys.users().map_err(text)?;
-    AccessControl::read_kinds(keys.acl(), keys.acl_enable, users, Clock::system()).map_err(text)?;
-    if !keys.client_upload_filter_class_enable {
-        Repository::new(keys).map_err(text)?;
+    let users = settings.user_settings().map_err(error_text)?;
+    AccessControl::read_kinds(settings.acl(), settings.acl_enable, users, Clock::system())
+        .map_err(error_text)?;
+    if !settings.client_upload_filter_class_enable {
+        Repository::new(settings).map_err(error_text)?;
     }
-    keys.tls()
+    settings
+        .tls()
         .check()
-        .and_then(|()| keys.client_tls().check())
-        .map_err(text)?;
-    let addr = keys.listen_addr().map_err(text)?;
-    program::check_address(addr).map_err(|error| text(cannot_listen(&addr, &error)))
+        .and_then(|()| settings.client_tls().check())
+        .map_err(error_text)?;
+    let addr = settings.listen_addr().map_err(error_text)?;
+    program::check_address(addr).map_err(|error| error_text(cannot_listen(&addr, &error)))
 }
 
-fn load(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
+fn load_config(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     let mut sources = arguments.options.sources()?;
-    // Only shown: the broker registers this filter server with the name servers.
+    // The list is only displayed, not used: the broker registers this filter server with the name servers.
     let name_servers = arguments.options.namesrv_addr.clone();
     if let Some(list) = name_servers.or_else(names::from_environment) {
         sources.set_key("namesrvAddr", &list);
@@ -87,13 +91,13 @@ fn load(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     if let Some(broker) = &arguments.broker {
         sources.set_key("connectWhichBroker", broker);
     }
-    Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).map_err(text)
+    Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).map_err(error_text)
 }
 
-async fn serve(config: &Config<FiltersrvConfig>, begin: Instant) -> Result<(), String> {
+async fn serve(config: &Config<FiltersrvConfig>, started_at: Instant) -> Result<(), String> {
     let shutdown = Shutdown::new();
-    shutdown.on_signals().map_err(text)?;
-    let running = FilterServer::start(config).map_err(text)?;
+    shutdown.on_signals().map_err(error_text)?;
+    let running = FilterServer::start(config).map_err(error_text)?;
     tracing::info!(
         address = running.advertised(),
         "listening on {}",
@@ -108,7 +112,7 @@ async fn serve(config: &Config<FiltersrvConfig>, begin: Instant) -> Result<(), S
         ready::announce(format_args!(
             "The Filter Server boot success, {} (ready in {} ms)",
             running.advertised(),
-            begin.elapsed().as_millis()
+            started_at.elapsed().as_millis()
         ));
     }
     let reason = shutdown.requested().await;
@@ -118,6 +122,6 @@ async fn serve(config: &Config<FiltersrvConfig>, begin: Instant) -> Result<(), S
     Ok(())
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -1,5 +1,6 @@
-//! Compiles uploads on background threads. If several clients upload the same module, it is compiled once. Compiling
-//! cannot be interrupted, so it never runs on a network thread, and the number of waiting modules is limited.
+//! Compiles uploaded WebAssembly filters on background threads. If several clients upload the same module, it is
+//! compiled once. Compiling cannot be interrupted, so it never runs on a network thread, and the number of waiting
+//! modules is limited.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -13,22 +14,24 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Result of a compilation.
-pub(crate) type Compiled = Result<Arc<Filter>, CompileError>;
+pub(crate) type CompileResult = Result<Arc<Filter>, CompileError>;
 
-/// Modules of this size have a thread of their own. They take seconds, for which smaller ones should not wait.
-const LARGE_MODULE: usize = 512 << 10;
+/// Modules of at least this size go to a separate thread. They take seconds to compile, and smaller ones should not
+/// wait behind them.
+const LARGE_MODULE_BYTES: usize = 512 << 10;
 /// Maximum total size of the modules whose results are kept.
 const MAX_RECENT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 struct Compilations {
-    flights: HashMap<FilterHash, watch::Receiver<Option<Compiled>>>,
-    /// The latest results, the newest last. Nothing else holds a module between deploying and attaching, or while its group is idle.
-    recent: VecDeque<(FilterHash, Compiled)>,
+    in_flight: HashMap<FilterHash, watch::Receiver<Option<CompileResult>>>,
+    /// An LRU cache of results, newest last. Without it a module would be freed between its deployment and its
+    /// attachment to a group, or while that group is idle.
+    recent: VecDeque<(FilterHash, CompileResult)>,
 }
 
 impl Compilations {
-    fn keep(&mut self, hash: FilterHash, compiled: Compiled) {
+    fn cache(&mut self, hash: FilterHash, compiled: CompileResult) {
         self.recent.push_back((hash, compiled));
         while self.recent.len() > MAX_CACHED_MODULES || self.recent_bytes() > MAX_RECENT_BYTES {
             self.recent.pop_front();
@@ -40,7 +43,7 @@ impl Compilations {
         filters.map(|filter| filter.size()).sum()
     }
 
-    fn take(&mut self, hash: FilterHash) -> Option<Compiled> {
+    fn take_cached(&mut self, hash: FilterHash) -> Option<CompileResult> {
         let at = self.recent.iter().position(|(known, _)| *known == hash)?;
         self.recent.remove(at).map(|(_, compiled)| compiled)
     }
@@ -49,16 +52,16 @@ impl Compilations {
 struct Job {
     hash: FilterHash,
     upload: Bytes,
-    done: watch::Sender<Option<Compiled>>,
+    done: watch::Sender<Option<CompileResult>>,
 }
 
 /// A compilation that may not have ended yet.
 #[derive(Debug)]
-pub(crate) enum Flight {
+pub(crate) enum Compilation {
     /// The result is known already.
-    Landed(Compiled),
+    Finished(CompileResult),
     /// The module is being compiled, or waits for that.
-    Waiting(watch::Receiver<Option<Compiled>>),
+    Waiting(watch::Receiver<Option<CompileResult>>),
 }
 
 /// The limit of waiting modules is reached.
@@ -68,7 +71,7 @@ pub(crate) enum Flight {
 )]
 pub(crate) struct CompilerBusy(usize);
 
-/// Sends modules to the threads. They end when this is dropped.
+/// Queues modules for the two compiler threads, which end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Compiler {
     engine: Engine,
@@ -89,7 +92,7 @@ impl Compiler {
                 .name("filter-compiler".to_owned())
                 .spawn(move || {
                     while let Ok(job) = waiting.recv() {
-                        work(&engine, &compilations, job);
+                        run_job(&engine, &compilations, job);
                     }
                 })
                 .map(|_| jobs)
@@ -104,37 +107,41 @@ impl Compiler {
     }
 
     /// Starts to compile an upload, unless it is already compiled or waiting.
-    pub(crate) fn compile(&self, hash: FilterHash, upload: Bytes) -> Result<Flight, CompilerBusy> {
+    pub(crate) fn compile(
+        &self,
+        hash: FilterHash,
+        upload: Bytes,
+    ) -> Result<Compilation, CompilerBusy> {
         let mut compilations = self.compilations.lock();
         if let Some(compiled) = compilations
-            .take(hash)
+            .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
             if compiled.is_ok() {
-                compilations.keep(hash, compiled.clone());
+                compilations.cache(hash, compiled.clone());
             }
-            return Ok(Flight::Landed(compiled));
+            return Ok(Compilation::Finished(compiled));
         }
-        let flights = &mut compilations.flights;
-        if let Some(flight) = flights.get(&hash) {
-            return Ok(Flight::Waiting(flight.clone()));
+        let in_flight = &mut compilations.in_flight;
+        if let Some(receiver) = in_flight.get(&hash) {
+            return Ok(Compilation::Waiting(receiver.clone()));
         }
-        if flights.len() >= self.limit {
-            return Err(CompilerBusy(flights.len()));
+        if in_flight.len() >= self.limit {
+            return Err(CompilerBusy(in_flight.len()));
         }
-        let (done, flight) = watch::channel(None);
-        flights.insert(hash, flight.clone());
+        let (done, receiver) = watch::channel(None);
+        in_flight.insert(hash, receiver.clone());
         let jobs = match upload.len() {
-            ..LARGE_MODULE => &self.small_jobs,
+            ..LARGE_MODULE_BYTES => &self.small_jobs,
             _ => &self.large_jobs,
         };
         // The thread ends only when this sender is dropped, so sending does not fail.
         let _ = jobs.send(Job { hash, upload, done });
-        Ok(Flight::Waiting(flight))
+        Ok(Compilation::Waiting(receiver))
     }
 }
 
-fn work(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
+fn run_job(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
     // If the compiler panics, only this module fails.
     let compiled = std::panic::catch_unwind(AssertUnwindSafe(|| engine.compile(&job.upload)));
     let compiled = compiled.unwrap_or_else(|_| {
@@ -144,31 +151,31 @@ fn work(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
         ))
     });
     let mut compilations = compilations.lock();
-    compilations.flights.remove(&job.hash);
-    // An error may be temporary, so it is kept only until somebody has got it.
+    compilations.in_flight.remove(&job.hash);
+    // An error may be temporary. It is cached only if nobody waits for it, and only until the next request takes it.
     if compiled.is_ok() || job.done.is_closed() {
-        compilations.keep(job.hash, compiled.clone());
+        compilations.cache(job.hash, compiled.clone());
     }
     job.done.send_replace(Some(compiled));
 }
 
-impl Flight {
+impl Compilation {
     /// Waits for the result.
-    pub(crate) async fn land(&mut self) -> Compiled {
+    pub(crate) async fn wait(&mut self) -> CompileResult {
         match self {
-            Self::Landed(compiled) => compiled.clone(),
-            Self::Waiting(flight) => match flight.wait_for(Option::is_some).await {
+            Self::Finished(compiled) => compiled.clone(),
+            Self::Waiting(receiver) => match receiver.wait_for(Option::is_some).await {
                 Ok(compiled) => match &*compiled {
                     Some(compiled) => compiled.clone(),
-                    None => Err(gone()),
+                    None => Err(stopping_error()),
                 },
-                Err(_) => Err(gone()),
+                Err(_) => Err(stopping_error()),
             },
         }
     }
 }
 
-fn gone() -> CompileError {
+fn stopping_error() -> CompileError {
     CompileError::Busy("the filter server is stopping".to_owned())
 }
 
@@ -182,7 +189,7 @@ mod tests {
         Compiler::start(Engine::new(EngineConfig::default()).unwrap(), 8).unwrap()
     }
 
-    fn submit(compiler: &Compiler, code: &str) -> Flight {
+    fn submit(compiler: &Compiler, code: &str) -> Compilation {
         let module = format!(
             r#"(module (memory (export "memory") 1) (func (export "minimq_filter_abi_1"))
                (func (export "filter") (result i32) {code}))"#
@@ -197,10 +204,10 @@ mod tests {
         let compiler = compiler();
         let numbered = |number| submit(&compiler, &format!("i32.const {number}"));
         for number in 0..=MAX_CACHED_MODULES {
-            numbered(number).land().await.unwrap();
+            numbered(number).wait().await.unwrap();
         }
-        assert!(matches!(numbered(1), Flight::Landed(Ok(_))));
-        assert!(matches!(numbered(0), Flight::Waiting(_)));
+        assert!(matches!(numbered(1), Compilation::Finished(Ok(_))));
+        assert!(matches!(numbered(0), Compilation::Waiting(_)));
     }
 
     #[tokio::test]
@@ -208,16 +215,19 @@ mod tests {
         let mut compiler = compiler();
         let (jobs, held) = mpsc::channel();
         compiler.large_jobs = jobs;
-        let large = " ".repeat(LARGE_MODULE);
+        let large = " ".repeat(LARGE_MODULE_BYTES);
         drop(submit(&compiler, &large));
-        submit(&compiler, "i32.const 1").land().await.unwrap();
+        submit(&compiler, "i32.const 1").wait().await.unwrap();
 
-        work(
+        run_job(
             &compiler.engine,
             &compiler.compilations,
             held.try_recv().unwrap(),
         );
-        assert!(matches!(submit(&compiler, &large), Flight::Landed(Err(_))));
-        assert!(matches!(submit(&compiler, &large), Flight::Waiting(_)));
+        assert!(matches!(
+            submit(&compiler, &large),
+            Compilation::Finished(Err(_))
+        ));
+        assert!(matches!(submit(&compiler, &large), Compilation::Waiting(_)));
     }
 }

@@ -1,4 +1,5 @@
-//! The keys of the filter server, with RocketMQ's names where it has them, and the limits for uploaded filters.
+//! The configuration keys of the filter server, which runs WebAssembly message filters beside a broker. Keys have
+//! RocketMQ's names where RocketMQ has them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -157,9 +158,9 @@ pub enum ErrorPolicy {
     /// The pull returns what was decided before this message. A pull that starts with this message is refused with
     /// the reason.
     Fail,
-    /// It is delivered.
+    /// The message is delivered.
     Pass,
-    /// It is skipped.
+    /// The message is skipped.
     Drop,
 }
 
@@ -173,7 +174,7 @@ impl FiltersrvConfig {
         config.bind_ip()?;
         config.error_policy()?;
         tls::check(config)?;
-        config.users()?;
+        config.user_settings()?;
         match minimq_common::names::parse_list(&config.connect_which_broker) {
             Ok(list) if list.len() == 1 => config.connect_which_broker = list.concat(),
             _ => {
@@ -283,7 +284,7 @@ impl FiltersrvConfig {
     }
 
     /// The settings for ACL 2.0. `None` if it is off.
-    pub(crate) fn users(&self) -> Result<Option<UserSettings>, Invalid> {
+    pub(crate) fn user_settings(&self) -> Result<Option<UserSettings>, Invalid> {
         if self.authorization_enabled && !self.authentication_enabled {
             return Err(Invalid::new(
                 "authorizationEnabled",

@@ -1,5 +1,8 @@
-//! Deployed filters: the broker loads one (31011), and asks which messages it keeps (31012). These requests come only over the
-//! connection that this server has made to its broker. The broker loads a filter again whenever this server does not know it.
+//! Handles the broker's requests for deployed filters, which an operator has attached to a consumer group.
+//! `LOAD_FILTER` compiles and starts a filter, and `JUDGE_MESSAGES` asks which of some messages it keeps.
+//!
+//! These requests arrive only over the connection that this filter server has opened to its broker. If a filter is
+//! unknown here, the broker loads it again.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -14,26 +17,27 @@ use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, STILL_COMPI
 use minimq_remoting::{Answers, ServerRequests};
 use tokio::time::{Instant, timeout_at};
 
-use crate::active_filter::{ActiveFilter, Key};
-use crate::batch::End;
-use crate::evaluator::{Code, Expression};
+use crate::active_filter::{ActiveFilter, FilterKey};
+use crate::batch::BatchEnd;
+use crate::evaluator::{Expression, FilterCode};
 use crate::handler::not_supported;
 use crate::state::State;
 use crate::upload::hash_of;
 
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
 
-/// A broker waits 12 s for the answer, and then fails the deployment. On a busy machine, megabytes need the rest to get here.
+/// A broker fails the deployment if it has no answer after 12 s. The other 2 s are for transferring a large module on a
+/// busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// A deployment waits this many times as long as an upload, because the tools of earlier releases do not ask again.
-const WAITS_OF_AN_UPLOAD: u32 = 3;
+/// A deployment waits this multiple of `filterCompileWait`, because the admin tools of earlier releases do not retry.
+const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 /// Receives the requests of the broker.
 #[derive(Default)]
 pub(crate) struct BrokerRequests(OnceLock<Weak<State>>);
 
 impl BrokerRequests {
-    pub(crate) fn serve(&self, state: &Arc<State>) {
+    pub(crate) fn set_state(&self, state: &Arc<State>) {
         self.0.get_or_init(|| Arc::downgrade(state));
     }
 }
@@ -48,7 +52,7 @@ impl ServerRequests for BrokerRequests {
         tokio::spawn(async move {
             let answer = match command.code {
                 request::LOAD_FILTER => load(&state, &command).await,
-                _ => judge(&state, &command).await,
+                _ => evaluate(&state, &command).await,
             };
             match answer {
                 Ok(answer) => responder.respond(answer),
@@ -58,41 +62,41 @@ impl ServerRequests for BrokerRequests {
     }
 }
 
-fn text(error: impl ToString) -> String {
+fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
 /// Compiles a module or an expression, and starts it with its parameters.
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
-    let header: LoadFilterRequest<'_> = command.header().map_err(text)?;
+    let header: LoadFilterRequest<'_> = command.header().map_err(error_text)?;
     let attachment = header
         .attachment
         .map(|json| FilterAttachment::from_json(json.as_bytes()));
-    let attachment = attachment.transpose().map_err(text)?;
+    let attachment = attachment.transpose().map_err(error_text)?;
     let compiled = match attachment.as_ref().and_then(FilterAttachment::expression) {
-        Some(expression) => Code::Expression(Expression {
-            compiled: WhereExpression::parse_attached(expression).map_err(text)?,
+        Some(expression) => FilterCode::Expression(Expression {
+            compiled: WhereExpression::parse_attached(expression).map_err(error_text)?,
             max_body: state.engine.config().max_body_size,
         }),
         None => {
             let wait = Duration::from_millis(state.config.filter_compile_wait)
-                .saturating_mul(WAITS_OF_AN_UPLOAD)
+                .saturating_mul(DEPLOY_WAIT_FACTOR)
                 .min(MAX_COMPILE_WAIT);
             let deadline = Instant::now() + wait;
             let hash = hash_of(&command.body).await;
-            let mut flight = state
+            let mut compilation = state
                 .compiler
                 .compile(hash, command.body.clone())
-                .map_err(text)?;
-            let Ok(compiled) = timeout_at(deadline, flight.land()).await else {
+                .map_err(error_text)?;
+            let Ok(compiled) = timeout_at(deadline, compilation.wait()).await else {
                 return Ok(still_compiling(command));
             };
-            let compiled = compiled.map_err(text)?;
-            Code::Module(compiled)
+            let compiled = compiled.map_err(error_text)?;
+            FilterCode::Module(compiled)
         }
     };
     if let Some(attachment) = attachment {
-        let key = Key {
+        let key = FilterKey {
             topic: attachment.topic.as_str().into(),
             group: attachment.group.as_str().into(),
         };
@@ -108,7 +112,9 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
                 .map(drop);
             started.map(|()| Arc::new(filter))
         };
-        let started = tokio::task::spawn_blocking(start).await.map_err(text)?;
+        let started = tokio::task::spawn_blocking(start)
+            .await
+            .map_err(error_text)?;
         let filter = started.map_err(|failure| match failure.error {
             InstanceError::Start(Failure::Guest(_)) => format!("{WRONG_PARAMETERS}: {failure}"),
             _ => format!("it does not start: {failure}"),
@@ -123,36 +129,40 @@ fn still_compiling(command: &Command) -> Command {
         .with_remark("the filter server is still compiling the module; try again")
 }
 
-async fn judge(state: &State, command: &Command) -> Result<Command, String> {
-    let header: JudgeMessagesRequest = command.header().map_err(text)?;
-    let Some(mut filter) = state.deployed.judge_with(header.id) else {
+/// Runs the messages in the request body through a loaded filter. Answers with a verdict for each, and with the
+/// filter's log lines.
+async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
+    let header: JudgeMessagesRequest = command.header().map_err(error_text)?;
+    let Some(mut filter) = state.deployed.get_and_touch(header.id) else {
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
     if command.ext.contains(TRIAL) {
         filter = Arc::new(filter.for_trial());
     }
-    if let Some(why) = filter.why_paused() {
-        return Err(why);
+    if let Some(reason) = filter.backoff_reason() {
+        return Err(reason);
     }
-    let most_kept = command
+    let max_kept = command
         .ext
         .get(MOST_KEPT)
         .map_or(Ok(u64::MAX), str::parse)
-        .map_err(text)?;
-    let mut permit = state.flow.begin(&filter.key.group)?;
-    permit.hold(command.body.len())?;
+        .map_err(error_text)?;
+    let mut permit = state.flow.try_acquire(&filter.key.group)?;
+    permit.reserve_bytes(command.body.len())?;
     let batch = state
         .batches
-        .run(&filter, command.body.clone(), most_kept)
+        .run(&filter, command.body.clone(), max_kept)
         .await?;
     let failure = match batch.end {
-        End::Failed {
+        BatchEnd::Failed {
             reason,
             has_started: true,
             ..
         } => Some(reason),
-        // No policy may let messages pass that the filter has not seen.
-        End::Failed { reason, .. } | End::Damaged { reason, .. } if batch.verdicts.is_empty() => {
+        // Fail the whole request, so that the broker's error policy cannot pass a message that the filter has not seen.
+        BatchEnd::Failed { reason, .. } | BatchEnd::Corrupt { reason, .. }
+            if batch.verdicts.is_empty() =>
+        {
             return Err(reason);
         }
         _ => None,
@@ -161,7 +171,10 @@ async fn judge(state: &State, command: &Command) -> Result<Command, String> {
         verdicts: &batch.verdicts,
         failure: failure.as_deref(),
     };
-    let lines = filter.deployment.iter().flat_map(|one| one.take_lines());
+    let lines = filter
+        .deployment
+        .iter()
+        .flat_map(|deployment| deployment.take_lines());
     let mut answer = Command::response_to(command, response::SUCCESS).with_header(&header);
     if !filter.reads_bodies {
         answer.ext.push(IGNORES_BODIES, "true");

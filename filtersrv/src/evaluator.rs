@@ -1,4 +1,5 @@
-//! What decides on messages: a module in its sandbox, or an expression.
+//! One interface for the two kinds of message filters: a WebAssembly module in its sandbox, and a SQL-like `WHERE`
+//! expression.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
 /// Largest record whose body an expression reads under a short time limit.
-const MAX_QUICK_RECORD: usize = 16 << 10;
+const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 
 /// The compiled form of a filter.
 #[derive(Clone)]
-pub(crate) enum Code {
+pub(crate) enum FilterCode {
     Module(Arc<Filter>),
     Expression(Expression),
 }
@@ -27,13 +28,13 @@ pub(crate) struct Expression {
     pub(crate) max_body: usize,
 }
 
-impl From<Arc<Filter>> for Code {
+impl From<Arc<Filter>> for FilterCode {
     fn from(module: Arc<Filter>) -> Self {
         Self::Module(module)
     }
 }
 
-impl Code {
+impl FilterCode {
     pub(crate) fn hash(&self) -> FilterHash {
         match self {
             Self::Module(module) => module.hash(),
@@ -48,7 +49,7 @@ impl Code {
         }
     }
 
-    /// `None` for a module.
+    /// Reports the values whose type did not fit the expression. `None` for a module.
     pub(crate) fn mismatches(&self, tally: &MismatchTally) -> Option<MismatchReport> {
         match self {
             Self::Module(_) => None,
@@ -99,13 +100,14 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Whether it could exceed a short time limit on this message. A module is interrupted then, but an expression is not.
+    /// Whether evaluating this message could exceed a short time limit. Only an expression can, because a module is
+    /// interrupted at the limit.
     pub(crate) fn may_overrun(&self, message: &MessageView) -> bool {
         matches!(self, Self::Expression(expression) if expression.compiled.reads_bodies())
-            && (message.size() > MAX_QUICK_RECORD || is_compressed(message.sys_flag()))
+            && (message.size() > MAX_INLINE_RECORD_BYTES || is_compressed(message.sys_flag()))
     }
 
-    /// Whether it must be replaced before the next message.
+    /// Whether the module's instance must be replaced before the next message.
     pub(crate) fn is_spent(&self) -> bool {
         matches!(self, Self::Module(batch) if batch.is_spent())
     }

@@ -1,5 +1,8 @@
-//! Chooses the filter for each pull, from what each connection and the whole group have uploaded. The time is passed
-//! in, and no function waits.
+//! Tracks the WebAssembly filters that consumers have uploaded, by topic, group and connection, and chooses the filter
+//! for each pull. In *repository mode*, consumers only register a class name, and the server fetches that module over
+//! HTTP.
+//!
+//! Callers pass in the time, and no function blocks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,47 +10,47 @@ use std::time::{Duration, Instant};
 
 use minimq_filter_engine::{Filter, FilterHash};
 
-use crate::active_filter::{ActiveFilter, Key};
+use crate::active_filter::{ActiveFilter, FilterKey};
 
 /// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long does not count when one
 /// is chosen for a connection without an upload.
-const RECENT: Duration = Duration::from_secs(60);
+const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
 /// An instance that is unused for this long is dropped.
-const IDLE: Duration = Duration::from_secs(60);
+const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One filter of a topic and group.
 #[derive(Debug)]
 struct Upload {
     filter: Arc<ActiveFilter>,
     crc: i32,
-    uploaded: Instant,
-    used: Instant,
+    uploaded_at: Instant,
+    used_at: Instant,
 }
 
 /// All filters of a topic and group, the latest upload last.
 #[derive(Debug)]
-struct Entry {
+struct GroupFilters {
     uploads: Vec<Upload>,
     /// In repository mode: the registered class name.
     class_name: Option<Arc<str>>,
     /// Why the last upload failed.
     refusal: Option<String>,
-    used: Instant,
+    used_at: Instant,
 }
 
 /// All filters in use.
 #[derive(Debug)]
 pub(crate) struct FilterRegistry {
-    entries: HashMap<Key, Entry>,
+    entries: HashMap<FilterKey, GroupFilters>,
     /// The filters that each connection has uploaded.
-    connections: HashMap<u64, HashMap<Key, Arc<ActiveFilter>>>,
+    connections: HashMap<u64, HashMap<FilterKey, Arc<ActiveFilter>>>,
     limit: usize,
 }
 
 /// Description of an upload.
 #[derive(Debug, Clone)]
-pub(crate) struct UploadHead {
-    pub(crate) key: Key,
+pub(crate) struct UploadInfo {
+    pub(crate) key: FilterKey,
     pub(crate) class_name: Arc<str>,
     /// The checksum as sent; 0 if it is missing.
     pub(crate) crc: i32,
@@ -58,15 +61,16 @@ pub(crate) struct UploadHead {
 
 /// The choice for a pull.
 #[derive(Debug)]
-pub(crate) enum Choice {
-    /// This one.
+pub(crate) enum FilterChoice {
+    /// The filter to use.
     Filter(Arc<ActiveFilter>),
     /// Members of the group use different filters, and this connection has uploaded none.
     Ambiguous,
-    /// No filter. If an upload failed: why.
+    /// There is no filter. Holds the reason if an upload has failed.
     None(Option<String>),
-    /// In repository mode: the name is registered, but the module has not been fetched. If fetching failed: why.
-    NoClass(Option<String>),
+    /// In repository mode: the name is registered, but the module has not been fetched. Holds the reason if fetching
+    /// has failed.
+    NotFetched(Option<String>),
 }
 
 /// The limit of filters is reached.
@@ -87,40 +91,44 @@ impl FilterRegistry {
     /// Handles an upload that changes nothing: either the filter is already in use, or its checksum is 0 and the
     /// connection has a filter (RocketMQ ignores such uploads). Returns `false` if the upload must be compiled and
     /// installed.
-    pub(crate) fn repeat(&mut self, head: &UploadHead, now: Instant) -> bool {
-        let Some(entry) = self.entries.get_mut(&head.key) else {
+    pub(crate) fn refresh_if_known(&mut self, info: &UploadInfo, now: Instant) -> bool {
+        let Some(entry) = self.entries.get_mut(&info.key) else {
             return false;
         };
         let same = |upload: &Upload| {
-            upload.filter.hash() == head.hash && upload.filter.class_name == head.class_name
+            upload.filter.hash() == info.hash && upload.filter.class_name == info.class_name
         };
         let Some(at) = entry.uploads.iter().position(same) else {
-            let filled = !entry.uploads.is_empty();
-            let is_served =
-                |connection| matches!(self.choose(connection, &head.key, now), Choice::Filter(_));
-            return head.crc == 0 && head.connection.map_or(filled, is_served);
+            let has_filter = !entry.uploads.is_empty();
+            let is_served = |connection| {
+                matches!(
+                    self.choose(connection, &info.key, now),
+                    FilterChoice::Filter(_)
+                )
+            };
+            return info.crc == 0 && info.connection.map_or(has_filter, is_served);
         };
         let mut upload = entry.uploads.remove(at);
-        upload.uploaded = now;
-        upload.used = now;
-        if head.crc != 0 {
-            upload.crc = head.crc;
+        upload.uploaded_at = now;
+        upload.used_at = now;
+        if info.crc != 0 {
+            upload.crc = info.crc;
         }
-        bind(&mut self.connections, head, &upload.filter);
+        bind_to_connection(&mut self.connections, info, &upload.filter);
         entry.uploads.push(upload);
         entry.refusal = None;
-        entry.used = now;
+        entry.used_at = now;
         true
     }
 
     /// Puts a compiled filter in use. Batches that already run continue with their filter.
     pub(crate) fn install(
         &mut self,
-        head: &UploadHead,
+        info: &UploadInfo,
         filter: &Arc<Filter>,
         now: Instant,
     ) -> Result<(), RegistryFull> {
-        if self.repeat(head, now) {
+        if self.refresh_if_known(info, now) {
             return Ok(());
         }
         let in_use: usize = self
@@ -132,45 +140,45 @@ impl FilterRegistry {
             return Err(RegistryFull(in_use));
         }
         let filter = Arc::new(ActiveFilter::new(
-            head.key.clone(),
-            head.class_name.clone(),
+            info.key.clone(),
+            info.class_name.clone(),
             filter.clone(),
         ));
-        bind(&mut self.connections, head, &filter);
+        bind_to_connection(&mut self.connections, info, &filter);
         let entry = self
             .entries
-            .entry(head.key.clone())
-            .or_insert_with(|| Entry::new(now));
+            .entry(info.key.clone())
+            .or_insert_with(|| GroupFilters::new(now));
         entry.uploads.push(Upload {
             filter,
-            crc: head.crc,
-            uploaded: now,
-            used: now,
+            crc: info.crc,
+            uploaded_at: now,
+            used_at: now,
         });
         entry.refusal = None;
-        entry.used = now;
+        entry.used_at = now;
         Ok(())
     }
 
     /// In repository mode: puts a compiled filter in use as the only one of its topic and group.
     pub(crate) fn replace(
         &mut self,
-        head: &UploadHead,
+        info: &UploadInfo,
         filter: &Arc<Filter>,
         now: Instant,
     ) -> Result<(), RegistryFull> {
         let mut old = Vec::new();
-        if let Some(entry) = self.entries.get_mut(&head.key)
+        if let Some(entry) = self.entries.get_mut(&info.key)
             && !entry
                 .uploads
                 .iter()
-                .any(|upload| upload.filter.hash() == head.hash)
+                .any(|upload| upload.filter.hash() == info.hash)
         {
             old = std::mem::take(&mut entry.uploads);
         }
-        let installed = self.install(head, filter, now);
+        let installed = self.install(info, filter, now);
         if installed.is_err()
-            && let Some(entry) = self.entries.get_mut(&head.key)
+            && let Some(entry) = self.entries.get_mut(&info.key)
         {
             entry.uploads.append(&mut old);
         }
@@ -178,19 +186,19 @@ impl FilterRegistry {
     }
 
     /// In repository mode: whether a topic and group has no filter yet.
-    pub(crate) fn lacks_filter(&self, key: &Key) -> bool {
+    pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.entries
             .get(key)
             .is_none_or(|entry| entry.uploads.is_empty())
     }
 
     /// Remembers why an upload failed. Filters in use stay in use.
-    pub(crate) fn refused(&mut self, key: &Key, why: String, now: Instant) {
+    pub(crate) fn record_refusal(&mut self, key: &FilterKey, reason: String, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.refusal = Some(why);
+            entry.refusal = Some(reason);
         } else if self.entries.len() < self.limit {
-            let mut entry = Entry::new(now);
-            entry.refusal = Some(why);
+            let mut entry = GroupFilters::new(now);
+            entry.refusal = Some(reason);
             self.entries.insert(key.clone(), entry);
         }
     }
@@ -198,7 +206,7 @@ impl FilterRegistry {
     /// In repository mode: registers the class name of a group. The first name is kept. Returns `true` if it is new.
     pub(crate) fn register_class(
         &mut self,
-        key: &Key,
+        key: &FilterKey,
         class_name: &str,
         now: Instant,
     ) -> Result<bool, RegistryFull> {
@@ -208,10 +216,10 @@ impl FilterRegistry {
         let entry = self
             .entries
             .entry(key.clone())
-            .or_insert_with(|| Entry::new(now));
-        entry.used = now;
+            .or_insert_with(|| GroupFilters::new(now));
+        entry.used_at = now;
         for upload in &mut entry.uploads {
-            upload.used = now;
+            upload.used_at = now;
         }
         let new = entry.class_name.is_none();
         entry.class_name.get_or_insert_with(|| class_name.into());
@@ -219,8 +227,8 @@ impl FilterRegistry {
     }
 
     /// In repository mode: the registered class names, with the topics and groups that use them.
-    pub(crate) fn classes(&self) -> HashMap<Arc<str>, Vec<Key>> {
-        let mut classes: HashMap<Arc<str>, Vec<Key>> = HashMap::new();
+    pub(crate) fn classes(&self) -> HashMap<Arc<str>, Vec<FilterKey>> {
+        let mut classes: HashMap<Arc<str>, Vec<FilterKey>> = HashMap::new();
         for (key, entry) in &self.entries {
             if let Some(name) = &entry.class_name {
                 classes.entry(name.clone()).or_default().push(key.clone());
@@ -231,49 +239,55 @@ impl FilterRegistry {
 
     /// Chooses the filter for a pull on this connection: the one uploaded on it, or else the latest one if the whole
     /// group has recently uploaded the same.
-    pub(crate) fn choose(&mut self, connection: u64, key: &Key, now: Instant) -> Choice {
-        let own = self
+    pub(crate) fn choose(
+        &mut self,
+        connection: u64,
+        key: &FilterKey,
+        now: Instant,
+    ) -> FilterChoice {
+        let connection_upload = self
             .connections
             .get(&connection)
-            .and_then(|own| own.get(key))
+            .and_then(|connection_upload| connection_upload.get(key))
             .cloned();
         let Some(entry) = self.entries.get_mut(key) else {
-            return Choice::None(None);
+            return FilterChoice::None(None);
         };
-        entry.used = now;
-        let chosen = match (own, entry.uploads.last()) {
-            (Some(own), _) => own,
+        entry.used_at = now;
+        let chosen = match (connection_upload, entry.uploads.last()) {
+            (Some(connection_upload), _) => connection_upload,
             (None, Some(newest)) => {
                 let newest = newest.filter.clone();
-                let recent =
-                    |upload: &&Upload| now.saturating_duration_since(upload.uploaded) < RECENT;
-                let one = entry
+                let recent = |upload: &&Upload| {
+                    now.saturating_duration_since(upload.uploaded_at) < RECENT_UPLOAD_WINDOW
+                };
+                let all_agree = entry
                     .uploads
                     .iter()
                     .filter(recent)
                     .all(|upload| Arc::ptr_eq(&upload.filter, &newest));
-                if !one {
-                    return Choice::Ambiguous;
+                if !all_agree {
+                    return FilterChoice::Ambiguous;
                 }
                 newest
             }
             (None, None) if entry.class_name.is_some() => {
-                return Choice::NoClass(entry.refusal.clone());
+                return FilterChoice::NotFetched(entry.refusal.clone());
             }
-            (None, None) => return Choice::None(entry.refusal.clone()),
+            (None, None) => return FilterChoice::None(entry.refusal.clone()),
         };
         for upload in &mut entry.uploads {
             if Arc::ptr_eq(&upload.filter, &chosen) {
-                upload.used = now;
+                upload.used_at = now;
             }
         }
-        Choice::Filter(chosen)
+        FilterChoice::Filter(chosen)
     }
 
     /// Whether this connection has no filter of its own in use for a topic and group.
-    pub(crate) fn lacks_upload(&self, connection: u64, key: &Key) -> bool {
-        let own = self.connections.get(&connection);
-        own.is_none_or(|own| !own.contains_key(key))
+    pub(crate) fn lacks_upload(&self, connection: u64, key: &FilterKey) -> bool {
+        let connection_upload = self.connections.get(&connection);
+        connection_upload.is_none_or(|connection_upload| !connection_upload.contains_key(key))
     }
 
     /// Forgets which filters this connection uploaded.
@@ -283,85 +297,87 @@ impl FilterRegistry {
 
     /// Removes filters that were unused for `expiry`, and drops instances that are not needed now.
     pub(crate) fn expire(&mut self, expiry: Duration, now: Instant) -> Vec<Arc<ActiveFilter>> {
-        let mut gone = Vec::new();
+        let mut expired = Vec::new();
         for entry in self.entries.values_mut() {
             entry.uploads.retain(|upload| {
-                let unused = now.saturating_duration_since(upload.used);
-                if unused >= IDLE.min(expiry) {
-                    upload.filter.rest();
+                let unused = now.saturating_duration_since(upload.used_at);
+                if unused >= INSTANCE_IDLE_TIMEOUT.min(expiry) {
+                    upload.filter.drop_idle_instance();
                 }
                 let keep = unused < expiry;
                 if !keep {
-                    gone.push(upload.filter.clone());
+                    expired.push(upload.filter.clone());
                 }
                 keep
             });
         }
         self.entries.retain(|_, entry| {
-            !entry.uploads.is_empty() || now.saturating_duration_since(entry.used) < expiry
+            !entry.uploads.is_empty() || now.saturating_duration_since(entry.used_at) < expiry
         });
-        for own in self.connections.values_mut() {
-            own.retain(|_, filter| !gone.iter().any(|g| Arc::ptr_eq(g, filter)));
+        for connection_upload in self.connections.values_mut() {
+            connection_upload.retain(|_, filter| !expired.iter().any(|g| Arc::ptr_eq(g, filter)));
         }
-        self.connections.retain(|_, own| !own.is_empty());
-        gone
+        self.connections
+            .retain(|_, connection_upload| !connection_upload.is_empty());
+        expired
     }
 
     /// All filters, sorted by topic and group, each with the number of connections that uploaded it.
     pub(crate) fn list(&self) -> Vec<(Arc<ActiveFilter>, usize)> {
-        let mut users: HashMap<*const ActiveFilter, usize> = HashMap::new();
+        let mut uploaders: HashMap<*const ActiveFilter, usize> = HashMap::new();
         for filter in self.connections.values().flat_map(HashMap::values) {
-            *users.entry(Arc::as_ptr(filter)).or_default() += 1;
+            *uploaders.entry(Arc::as_ptr(filter)).or_default() += 1;
         }
         let uploads = self.entries.values().flat_map(|entry| &entry.uploads);
         let mut list: Vec<_> = uploads
             .map(|upload| {
-                let users = users
+                let uploaders = uploaders
                     .get(&Arc::as_ptr(&upload.filter))
                     .copied()
                     .unwrap_or(0);
-                (upload.filter.clone(), users)
+                (upload.filter.clone(), uploaders)
             })
             .collect();
         list.sort_by(|(a, _), (b, _)| a.key.cmp(&b.key));
         list
     }
 
-    /// If a topic and group recently had more than one filter, returns their hashes, for a warning.
-    pub(crate) fn differing(&self, key: &Key, now: Instant) -> Vec<FilterHash> {
+    /// The hashes of the filters recently uploaded for a topic and group. More than one means that the group's members
+    /// disagree.
+    pub(crate) fn recent_hashes(&self, key: &FilterKey, now: Instant) -> Vec<FilterHash> {
         let uploads = self
             .entries
             .get(key)
             .map(|entry| entry.uploads.as_slice())
             .unwrap_or_default();
-        let recent = uploads
-            .iter()
-            .filter(|upload| now.saturating_duration_since(upload.uploaded) < RECENT);
+        let recent = uploads.iter().filter(|upload| {
+            now.saturating_duration_since(upload.uploaded_at) < RECENT_UPLOAD_WINDOW
+        });
         recent.map(|upload| upload.filter.hash()).collect()
     }
 }
 
-impl Entry {
+impl GroupFilters {
     fn new(now: Instant) -> Self {
         Self {
             uploads: Vec::new(),
             class_name: None,
             refusal: None,
-            used: now,
+            used_at: now,
         }
     }
 }
 
-fn bind(
-    connections: &mut HashMap<u64, HashMap<Key, Arc<ActiveFilter>>>,
-    head: &UploadHead,
+fn bind_to_connection(
+    connections: &mut HashMap<u64, HashMap<FilterKey, Arc<ActiveFilter>>>,
+    info: &UploadInfo,
     filter: &Arc<ActiveFilter>,
 ) {
-    if let Some(connection) = head.connection {
+    if let Some(connection) = info.connection {
         connections
             .entry(connection)
             .or_default()
-            .insert(head.key.clone(), filter.clone());
+            .insert(info.key.clone(), filter.clone());
     }
 }
 
@@ -394,8 +410,8 @@ mod tests {
             }
         }
 
-        fn head(connection: u64, n: u32, crc: i32) -> UploadHead {
-            UploadHead {
+        fn info(connection: u64, n: u32, crc: i32) -> UploadInfo {
+            UploadInfo {
                 key: key(),
                 class_name: "C".into(),
                 crc,
@@ -406,19 +422,19 @@ mod tests {
 
         /// Uploads a module. Returns whether it had to be compiled.
         fn upload(&mut self, connection: u64, n: u32, crc: i32) -> bool {
-            let head = Self::head(connection, n, crc);
-            if self.registry.repeat(&head, self.now) {
+            let info = Self::info(connection, n, crc);
+            if self.registry.refresh_if_known(&info, self.now) {
                 return false;
             }
             let filter = self.engine.compile(module(n).as_bytes()).unwrap();
-            self.registry.install(&head, &filter, self.now).unwrap();
+            self.registry.install(&info, &filter, self.now).unwrap();
             self.held.push(filter);
             true
         }
 
-        fn chosen(&mut self, connection: u64) -> Result<u32, Choice> {
+        fn chosen(&mut self, connection: u64) -> Result<u32, FilterChoice> {
             match self.registry.choose(connection, &key(), self.now) {
-                Choice::Filter(filter) => Ok((0..9)
+                FilterChoice::Filter(filter) => Ok((0..9)
                     .find(|n| FilterHash::of(module(*n).as_bytes()) == filter.hash())
                     .unwrap()),
                 other => Err(other),
@@ -430,8 +446,8 @@ mod tests {
         }
     }
 
-    fn key() -> Key {
-        Key {
+    fn key() -> FilterKey {
+        FilterKey {
             topic: "T".into(),
             group: "G".into(),
         }
@@ -442,13 +458,13 @@ mod tests {
     #[test]
     fn each_connection_has_the_filter_it_uploaded() {
         let mut s = Setting::new(10);
-        assert!(matches!(s.chosen(1), Err(Choice::None(None))));
+        assert!(matches!(s.chosen(1), Err(FilterChoice::None(None))));
         assert!(s.upload(1, 1, 11));
         assert_eq!(s.chosen(2).unwrap(), 1, "one filter only: it is meant");
         assert!(s.upload(2, 2, 12));
         assert_eq!((s.chosen(1).unwrap(), s.chosen(2).unwrap()), (1, 2));
-        assert!(matches!(s.chosen(3), Err(Choice::Ambiguous)));
-        assert_eq!(s.registry.differing(&key(), s.now).len(), 2);
+        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
+        assert_eq!(s.registry.recent_hashes(&key(), s.now).len(), 2);
         // Alternating between known filters compiles nothing.
         for _ in 0..3 {
             assert!(!s.upload(1, 1, 11));
@@ -458,7 +474,7 @@ mod tests {
         s.registry.connection_closed(2);
         s.wait(59);
         assert!(!s.upload(1, 1, 11));
-        assert!(matches!(s.chosen(3), Err(Choice::Ambiguous)));
+        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
         s.wait(1);
         assert_eq!(s.chosen(3).unwrap(), 1);
     }
@@ -472,7 +488,7 @@ mod tests {
         assert!(s.upload(1, 2, 5));
         assert_eq!(s.chosen(1).unwrap(), 2);
         // Nothing is replaced for a connection whose filter is ambiguous.
-        assert!(matches!(s.chosen(3), Err(Choice::Ambiguous)));
+        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
         assert!(s.upload(3, 3, 0));
         assert_eq!((s.chosen(1).unwrap(), s.chosen(3).unwrap()), (2, 3));
     }
@@ -488,7 +504,7 @@ mod tests {
         assert!(s.registry.expire(EXPIRY, s.now).is_empty());
         s.wait(1);
         assert_eq!(s.registry.expire(EXPIRY, s.now).len(), 1);
-        assert!(matches!(s.chosen(1), Err(Choice::None(None))));
+        assert!(matches!(s.chosen(1), Err(FilterChoice::None(None))));
         assert!(s.registry.connections.is_empty() && s.registry.entries.is_empty());
     }
 
@@ -498,18 +514,18 @@ mod tests {
         s.upload(1, 1, 1);
         s.upload(1, 2, 2);
         let filter = s.engine.compile(module(3).as_bytes()).unwrap();
-        let refused = s.registry.install(&Setting::head(1, 3, 3), &filter, s.now);
-        assert_eq!(refused, Err(RegistryFull(2)));
+        let record_refusal = s.registry.install(&Setting::info(1, 3, 3), &filter, s.now);
+        assert_eq!(record_refusal, Err(RegistryFull(2)));
         assert_eq!(s.chosen(1).unwrap(), 2);
     }
 
     #[test]
     fn a_failed_upload_is_remembered_and_replaces_nothing() {
         let mut s = Setting::new(10);
-        s.registry.refused(&key(), "bad".into(), s.now);
-        assert!(matches!(s.chosen(1), Err(Choice::None(Some(why))) if why == "bad"));
+        s.registry.record_refusal(&key(), "bad".into(), s.now);
+        assert!(matches!(s.chosen(1), Err(FilterChoice::None(Some(reason))) if reason == "bad"));
         s.upload(1, 1, 1);
-        s.registry.refused(&key(), "bad".into(), s.now);
+        s.registry.record_refusal(&key(), "bad".into(), s.now);
         assert_eq!(s.chosen(1).unwrap(), 1);
     }
 
@@ -518,18 +534,18 @@ mod tests {
         let mut s = Setting::new(10);
         assert_eq!(s.registry.register_class(&key(), "a.B", s.now), Ok(true));
         assert_eq!(s.registry.register_class(&key(), "c.D", s.now), Ok(false));
-        assert!(matches!(s.chosen(1), Err(Choice::NoClass(None))));
+        assert!(matches!(s.chosen(1), Err(FilterChoice::NotFetched(None))));
         let classes = s.registry.classes();
         assert_eq!(
             classes.keys().map(|name| &**name).collect::<Vec<_>>(),
             ["a.B"]
         );
         let filter = s.engine.compile(module(4).as_bytes()).unwrap();
-        let head = UploadHead {
+        let info = UploadInfo {
             connection: None,
-            ..Setting::head(1, 4, 0)
+            ..Setting::info(1, 4, 0)
         };
-        s.registry.install(&head, &filter, s.now).unwrap();
+        s.registry.install(&info, &filter, s.now).unwrap();
         assert_eq!(s.chosen(9).unwrap(), 4);
     }
 }

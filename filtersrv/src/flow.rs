@@ -1,4 +1,5 @@
-//! Limits the number of open pulls and the bytes that they have fetched, for each group and in total.
+//! Flow control of the filter server: limits the pull requests in flight, and the message bytes that they have fetched
+//! from the broker, for each consumer group and in total.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,22 +28,22 @@ struct Usages {
     all: Usage,
 }
 
-/// The open pulls.
+/// Counts the pulls in flight and their bytes.
 #[derive(Debug)]
-pub(crate) struct Flow {
+pub(crate) struct FlowControl {
     limits: FlowLimits,
     usages: Mutex<Usages>,
 }
 
-/// An open pull and the bytes it has fetched. Both are returned when it is dropped.
+/// Accounts for one pull in flight and the bytes that it has fetched. Both are released on drop.
 #[derive(Debug)]
-pub(crate) struct Permit {
-    flow: Arc<Flow>,
+pub(crate) struct PullPermit {
+    flow: Arc<FlowControl>,
     group: Arc<str>,
     bytes: usize,
 }
 
-impl Flow {
+impl FlowControl {
     pub(crate) fn new(limits: FlowLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
@@ -58,8 +59,8 @@ impl Flow {
     /// Starts a pull of a group.
     ///
     /// # Errors
-    /// Names the limit that was reached, for the remark of code 2.
-    pub(crate) fn begin(self: &Arc<Self>, group: &Arc<str>) -> Result<Permit, String> {
+    /// The remark for a `SYSTEM_BUSY` answer, which names the limit that was reached.
+    pub(crate) fn try_acquire(self: &Arc<Self>, group: &Arc<str>) -> Result<PullPermit, String> {
         let mut usages = self.usages.lock();
         if usages.all.pulls >= self.limits.pulls {
             return Err(overload(&format!(
@@ -76,7 +77,7 @@ impl Flow {
         }
         usage.pulls += 1;
         usages.all.pulls += 1;
-        Ok(Permit {
+        Ok(PullPermit {
             flow: self.clone(),
             group: group.clone(),
             bytes: 0,
@@ -84,8 +85,8 @@ impl Flow {
     }
 }
 
-impl Flow {
-    fn give_back(&self, group: &Arc<str>, pulls: usize, bytes: usize) {
+impl FlowControl {
+    fn release(&self, group: &Arc<str>, pulls: usize, bytes: usize) {
         let mut usages = self.usages.lock();
         usages.all.pulls -= pulls;
         usages.all.bytes -= bytes;
@@ -103,46 +104,46 @@ fn overload(what: &str) -> String {
     format!("[OVERLOAD]system busy: {what}, that is the limit; try again later")
 }
 
-impl Permit {
+impl PullPermit {
     /// Sets the number of bytes that this pull has fetched.
     ///
     /// # Errors
-    /// Names the limit that would be exceeded, for the remark of code 2. The pull then has no bytes.
-    pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), String> {
+    /// The remark for a `SYSTEM_BUSY` answer, which names the limit. The permit then holds no bytes.
+    pub(crate) fn reserve_bytes(&mut self, bytes: usize) -> Result<(), String> {
         let limits = self.flow.limits;
         let mut usages = self.flow.usages.lock();
-        let all = usages.all.bytes - self.bytes;
+        let total_bytes = usages.all.bytes - self.bytes;
         let usage = usages.groups.entry(self.group.clone()).or_default();
-        let group = usage.bytes - self.bytes;
+        let group_bytes = usage.bytes - self.bytes;
         // If nothing else is open, an answer of any size is accepted. Otherwise it could never be delivered.
         let fits = |held: usize, limit| held == 0 || held.saturating_add(bytes) <= limit;
-        let refused = if !fits(group, limits.bytes_per_group) {
+        let refused = if !fits(group_bytes, limits.bytes_per_group) {
             Some(overload(&format!(
-                "{group} bytes of group {} wait to be filtered or taken",
+                "{group_bytes} bytes of group {} wait to be filtered or taken",
                 self.group
             )))
-        } else if !fits(all, limits.bytes) {
+        } else if !fits(total_bytes, limits.bytes) {
             Some(overload(&format!(
-                "{all} bytes wait to be filtered or taken"
+                "{total_bytes} bytes wait to be filtered or taken"
             )))
         } else {
             None
         };
         self.bytes = if refused.is_some() { 0 } else { bytes };
-        usage.bytes = group + self.bytes;
-        usages.all.bytes = all + self.bytes;
+        usage.bytes = group_bytes + self.bytes;
+        usages.all.bytes = total_bytes + self.bytes;
         refused.map_or(Ok(()), Err)
     }
 }
 
-impl Permit {
+impl PullPermit {
     /// Ends the pull, but counts its bytes until the last clone of `bytes` is dropped, which is when the consumer has
     /// received them.
-    pub(crate) fn until_taken(mut self, bytes: Bytes) -> Bytes {
-        let held = Held {
+    pub(crate) fn release_when_sent(mut self, bytes: Bytes) -> Bytes {
+        let held = ChargedBytes {
             flow: self.flow.clone(),
             group: self.group.clone(),
-            held: std::mem::take(&mut self.bytes),
+            charged: std::mem::take(&mut self.bytes),
             bytes,
         };
         drop(self);
@@ -150,30 +151,30 @@ impl Permit {
     }
 }
 
-impl Drop for Permit {
+impl Drop for PullPermit {
     fn drop(&mut self) {
-        self.flow.give_back(&self.group, 1, self.bytes);
+        self.flow.release(&self.group, 1, self.bytes);
     }
 }
 
 /// Bytes that are being sent to a consumer.
-struct Held {
-    flow: Arc<Flow>,
+struct ChargedBytes {
+    flow: Arc<FlowControl>,
     group: Arc<str>,
-    /// The number of bytes that count, which may be more than the length of `bytes`.
-    held: usize,
+    /// The number of bytes charged against the limits, which may exceed the length of `bytes`.
+    charged: usize,
     bytes: Bytes,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for ChargedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Held {
+impl Drop for ChargedBytes {
     fn drop(&mut self) {
-        self.flow.give_back(&self.group, 0, self.held);
+        self.flow.release(&self.group, 0, self.charged);
     }
 }
 
@@ -189,37 +190,51 @@ mod tests {
             bytes_per_group: 100,
             bytes: 150,
         };
-        let flow = Flow::new(limits);
+        let flow = FlowControl::new(limits);
         let (a, b): (Arc<str>, Arc<str>) = ("a".into(), "b".into());
-        let mut first = flow.begin(&a).unwrap();
-        let mut second = flow.begin(&a).unwrap();
-        assert!(flow.begin(&a).unwrap_err().contains("2 pulls of group a"));
-        let mut third = flow.begin(&b).unwrap();
+        let mut first = flow.try_acquire(&a).unwrap();
+        let mut second = flow.try_acquire(&a).unwrap();
         assert!(
-            flow.begin(&b)
+            flow.try_acquire(&a)
+                .unwrap_err()
+                .contains("2 pulls of group a")
+        );
+        let mut third = flow.try_acquire(&b).unwrap();
+        assert!(
+            flow.try_acquire(&b)
                 .unwrap_err()
                 .contains("3 pulls are under way")
         );
-        assert_eq!(first.hold(60), Ok(()));
-        assert!(second.hold(41).unwrap_err().contains("60 bytes of group a"));
-        assert_eq!(second.hold(40), Ok(()));
-        assert!(third.hold(51).unwrap_err().contains("100 bytes wait"));
+        assert_eq!(first.reserve_bytes(60), Ok(()));
+        assert!(
+            second
+                .reserve_bytes(41)
+                .unwrap_err()
+                .contains("60 bytes of group a")
+        );
+        assert_eq!(second.reserve_bytes(40), Ok(()));
+        assert!(
+            third
+                .reserve_bytes(51)
+                .unwrap_err()
+                .contains("100 bytes wait")
+        );
         // The old bytes of this pull are replaced, not added to.
-        assert_eq!(first.hold(59), Ok(()));
+        assert_eq!(first.reserve_bytes(59), Ok(()));
         drop((first, second));
-        assert_eq!(third.hold(1000), Ok(()), "a single answer passes");
+        assert_eq!(third.reserve_bytes(1000), Ok(()), "a single answer passes");
         // While the answer is being sent, its bytes count, but not the pull.
-        let sent = third.until_taken(Bytes::from_static(b"records"));
+        let sent = third.release_when_sent(Bytes::from_static(b"records"));
         assert_eq!((&sent[..], flow.pulls()), (&b"records"[..], 0));
-        let mut fourth = flow.begin(&b).unwrap();
+        let mut fourth = flow.try_acquire(&b).unwrap();
         assert!(
             fourth
-                .hold(1)
+                .reserve_bytes(1)
                 .unwrap_err()
                 .contains("1000 bytes of group b")
         );
         drop(sent);
-        assert_eq!(fourth.hold(1), Ok(()));
+        assert_eq!(fourth.reserve_bytes(1), Ok(()));
         drop(fourth);
         assert_eq!(flow.pulls(), 0);
         assert!(flow.usages.lock().groups.is_empty());

@@ -1,4 +1,5 @@
-//! Handles requests: checks access, then calls the function for the request code.
+//! The filter server's request dispatcher: checks access, then handles a pull, a filter upload or a request for
+//! statistics.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::state::State;
 use crate::{pull, upload};
 
 /// The codes whose rights [`check_access`] checks. With access control, no other code is served.
-const DECLARED: [i32; 4] = [
+const ACCESS_CHECKED_CODES: [i32; 4] = [
     request::PULL_MESSAGE,
     request::LITE_PULL_MESSAGE,
     request::REGISTER_MESSAGE_FILTER_CLASS,
@@ -26,16 +27,24 @@ const DECLARED: [i32; 4] = [
 pub(crate) struct Handler(pub(crate) Arc<State>);
 
 impl Service for Handler {
+    /// Cancelled when the connection closes, which ends its pulls.
     type Session = CancellationToken;
 
     fn open(&self, _connection: &Connection) -> CancellationToken {
         CancellationToken::new()
     }
 
-    fn request(&self, gone: &mut CancellationToken, command: Command, answers: &mut Answers<'_>) {
+    fn request(
+        &self,
+        disconnected: &mut CancellationToken,
+        command: Command,
+        answers: &mut Answers<'_>,
+    ) {
         let state = &self.0;
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
-        if is_from_gateway && state.access.is_none() && !state.registration.broker_admits_anybody()
+        if is_from_gateway
+            && state.access.is_none()
+            && !state.registration.broker_allows_anonymous()
         {
             let remark = "unlike its broker, this filter server has no access control: turn that on, or use its inner address";
             return answers.refuse(command.id(), response::NO_PERMISSION, remark);
@@ -44,22 +53,23 @@ impl Service for Handler {
             Ok(rights) => rights,
             Err(denied) => return answers.refuse(command.id(), denied.code(), &denied.remark()),
         };
-        if state.access.is_some() && !DECLARED.contains(&command.code) {
+        if state.access.is_some() && !ACCESS_CHECKED_CODES.contains(&command.code) {
             return not_supported(&command, answers);
         }
         match command.code {
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
-                pull::pull(state, gone, rights, &command, answers)
+                pull::pull(state, disconnected, rights, &command, answers)
             }
             request::REGISTER_MESSAGE_FILTER_CLASS => upload::upload(state, &command, answers),
             request::GET_FILTER_STATS => {
-                let mut figures = state.statistics();
+                let mut stats = state.statistics();
                 // The last error of a filter may quote a message.
-                figures.filters.retain(|one| {
-                    rights.may_list(AccessLevel::Read.on_both(&one.consumer_group, &one.topic))
+                stats.filters.retain(|filter| {
+                    rights
+                        .may_list(AccessLevel::Read.on_both(&filter.consumer_group, &filter.topic))
                 });
                 let mut answer =
-                    Command::response_to(&command, response::SUCCESS).with_body(figures.to_wire());
+                    Command::response_to(&command, response::SUCCESS).with_body(stats.to_wire());
                 for (name, value) in state.problems().to_fields() {
                     answer.ext.push(name, &value);
                 }
@@ -69,8 +79,13 @@ impl Service for Handler {
         }
     }
 
-    fn closed(&self, gone: CancellationToken, connection: &Connection, _reason: &CloseReason) {
-        gone.cancel();
+    fn closed(
+        &self,
+        disconnected: CancellationToken,
+        connection: &Connection,
+        _reason: &CloseReason,
+    ) {
+        disconnected.cancel();
         self.0.registry.lock().connection_closed(connection.id());
     }
 }
@@ -80,7 +95,7 @@ pub(crate) fn not_supported(command: &Command, answers: &mut Answers<'_>) {
     answers.refuse(command.id(), response::REQUEST_CODE_NOT_SUPPORTED, &remark);
 }
 
-/// The rights of a request's sender, if it has those on all that the request names.
+/// Authenticates the sender, checks its rights on the topics and groups in the request, and returns its rights.
 fn check_access(
     state: &State,
     command: &Command,
@@ -89,7 +104,8 @@ fn check_access(
     let Some(access) = &state.access else {
         return Ok(Rights::UNLIMITED);
     };
-    // A change counts as soon as the broker has confirmed it. A reload only before refusals would miss a withdrawn right.
+    // The broker writes the users file, and a change must apply here as soon as the broker has confirmed it. Reloading
+    // only before a refusal would miss revocations.
     reload_changed_users(access);
     let source = source_of(connection);
     let request = Request {
@@ -100,7 +116,7 @@ fn check_access(
     };
     let caller = access.identify_via(&request, source.gateway_client)?;
     let rights = Rights::of(access, caller);
-    if DECLARED.contains(&command.code) {
+    if ACCESS_CHECKED_CODES.contains(&command.code) {
         rights.require_named(command)?;
     }
     Ok(rights)

@@ -2,11 +2,16 @@
 //! the broker for them, and returns those that their filter keeps, byte for byte. It stores nothing on disk: after a
 //! restart, consumers upload their filters again.
 //!
-//! To read the code, begin with `server`, which starts and stops everything, and `handler`, which receives
-//! requests. Uploads (302) continue in `upload` and `compiler`, pulls (11) in `pull`, `filter_registry` (chooses the
-//! filter) and `batch` (passes messages through it). `registration` registers this server with the broker,
-//! `deployed` judges messages for the broker, and `repository` fetches modules over HTTP. `config` has the keys; `run` is the program `mqfiltersrv`.
-//! `minimq_filter_engine` decides what a module may do.
+//! To read the code, begin with `server`, which starts and stops everything, and `handler`, which receives requests.
+//!
+//! * Uploads continue in `upload` and `compiler`.
+//! * Pulls continue in `pull`, `filter_registry` (chooses the filter) and `batch` (runs it).
+//! * `registration` registers this server with the broker.
+//! * `deployed` evaluates messages for the broker, with filters that an operator has deployed.
+//! * `repository` fetches modules over HTTP.
+//! * `config` has the configuration keys, and `run` is the program `mqfiltersrv`.
+//!
+//! The crate `minimq_filter_engine` validates and sandboxes the modules.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

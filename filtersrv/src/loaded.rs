@@ -1,4 +1,5 @@
-//! The deployed filters that the broker has loaded here.
+//! The table of deployed filters that the broker has loaded into this filter server. Each entry belongs to
+//! an *attachment*: an operator's binding of a filter to a topic and a consumer group.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,62 +9,71 @@ use parking_lot::Mutex;
 
 use crate::active_filter::ActiveFilter;
 
-/// The broker does not say when a filter is detached. So one counts as in use for this long after it has judged.
-const IN_USE: Duration = Duration::from_secs(60);
+/// The broker does not report when a filter is detached, so a filter counts as in use for this long after it last
+/// evaluated messages.
+const IN_USE_WINDOW: Duration = Duration::from_secs(60);
 
 struct Entry {
     filter: Arc<ActiveFilter>,
-    loaded: Instant,
-    judged: Option<Instant>,
+    loaded_at: Instant,
+    last_used: Option<Instant>,
 }
 
 /// The loaded filters, by the id of their attachment.
 #[derive(Default)]
-pub(crate) struct Loaded(Mutex<HashMap<i64, Entry>>);
+pub(crate) struct LoadedFilters(Mutex<HashMap<i64, Entry>>);
 
-impl Loaded {
-    /// The broker loads an attachment before it switches to it, so the one that has judged last stays too.
+impl LoadedFilters {
+    /// Adds a filter, and drops the others of the same topic and group except the most recently used. The broker keeps
+    /// using that one until it switches to the new attachment.
     pub(crate) fn insert(&self, id: i64, filter: Arc<ActiveFilter>) {
         let mut entries = self.0.lock();
-        let earlier = entries.values().filter(|one| one.filter.key == filter.key);
-        let last = earlier.filter_map(|one| one.judged).max();
-        entries
-            .retain(|_, one| one.filter.key != filter.key || last.is_some() && one.judged == last);
-        let (loaded, judged) = (Instant::now(), None);
+        let earlier = entries
+            .values()
+            .filter(|entry| entry.filter.key == filter.key);
+        let latest_use = earlier.filter_map(|entry| entry.last_used).max();
+        entries.retain(|_, entry| {
+            entry.filter.key != filter.key || latest_use.is_some() && entry.last_used == latest_use
+        });
+        let (loaded_at, last_used) = (Instant::now(), None);
         entries.insert(
             id,
             Entry {
                 filter,
-                loaded,
-                judged,
+                loaded_at,
+                last_used,
             },
         );
     }
 
-    pub(crate) fn judge_with(&self, id: i64) -> Option<Arc<ActiveFilter>> {
+    pub(crate) fn get_and_touch(&self, id: i64) -> Option<Arc<ActiveFilter>> {
         let mut entries = self.0.lock();
         let entry = entries.get_mut(&id)?;
-        entry.judged = Some(Instant::now());
+        entry.last_used = Some(Instant::now());
         Some(entry.filter.clone())
     }
 
     pub(crate) fn expire(&self, expiry: Duration) {
-        let is_used = |one: &Entry| one.judged.unwrap_or(one.loaded).elapsed() < expiry;
-        self.0.lock().retain(|_, one| is_used(one));
+        let is_used = |entry: &Entry| entry.last_used.unwrap_or(entry.loaded_at).elapsed() < expiry;
+        self.0.lock().retain(|_, entry| is_used(entry));
     }
 
     /// For each topic and group, the newest filter if it is in use.
     pub(crate) fn in_use(&self) -> Vec<Arc<ActiveFilter>> {
         let entries = self.0.lock();
         let mut all = Vec::from_iter(entries.values());
-        all.sort_by_key(|one| {
+        all.sort_by_key(|entry| {
             (
-                &one.filter.key,
-                std::cmp::Reverse(one.judged.unwrap_or(one.loaded)),
+                &entry.filter.key,
+                std::cmp::Reverse(entry.last_used.unwrap_or(entry.loaded_at)),
             )
         });
-        all.dedup_by_key(|one| &one.filter.key);
-        all.retain(|one| one.judged.is_some_and(|at| at.elapsed() < IN_USE));
-        all.iter().map(|one| one.filter.clone()).collect()
+        all.dedup_by_key(|entry| &entry.filter.key);
+        all.retain(|entry| {
+            entry
+                .last_used
+                .is_some_and(|at| at.elapsed() < IN_USE_WINDOW)
+        });
+        all.iter().map(|entry| entry.filter.clone()).collect()
     }
 }

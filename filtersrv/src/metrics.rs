@@ -8,11 +8,11 @@ use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
 use crate::state::State;
 
-fn labels(of: &FilterStats) -> [(&str, &str); 3] {
+fn labels(filter: &FilterStats) -> [(&str, &str); 3] {
     [
-        ("topic", &of.topic),
-        ("consumer_group", &of.consumer_group),
-        ("class_name", &of.class_name),
+        ("topic", &filter.topic),
+        ("consumer_group", &filter.consumer_group),
+        ("class_name", &filter.class_name),
     ]
 }
 
@@ -35,7 +35,7 @@ impl Monitored for State {
                 ProblemKind::Access,
                 access.and_then(|access| access.trouble()),
             ),
-            (ProblemKind::Registration, self.registration.trouble()),
+            (ProblemKind::Registration, self.registration.problem()),
         ] {
             problems.add(Impact::NotReady, kind, reason);
         }
@@ -44,31 +44,31 @@ impl Monitored for State {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        let all = self.statistics();
+        let stats = self.statistics();
         for (name, help, value) in [
-            ("minimq_filter_pulls", "Pulls under way", all.pulls),
+            ("minimq_filter_pulls", "Pulls under way", stats.pulls),
             (
                 "minimq_filter_instances",
                 "Sandboxes of filters",
-                all.instances,
+                stats.instances,
             ),
             (
                 "minimq_filter_memory_bytes",
                 "Memory of all sandboxes",
-                all.instance_memory,
+                stats.instance_memory,
             ),
         ] {
             series.one(name, help, value)?;
         }
-        counts(series, &all.filters)?;
+        write_message_counts(series, &stats.filters)?;
         let mut family = series.family(
             "minimq_filter_message_seconds",
             "Time for one message, half and 99 % of which took no longer",
         )?;
-        for of in &all.filters {
-            for (share, nanos) in [("0.5", of.p50_nanos), ("0.99", of.p99_nanos)] {
-                let [topic, group, class] = labels(of);
-                let labels = [topic, group, class, ("quantile", share)];
+        for filter in &stats.filters {
+            for (quantile, nanos) in [("0.5", filter.p50_nanos), ("0.99", filter.p99_nanos)] {
+                let [topic, group, class] = labels(filter);
+                let labels = [topic, group, class, ("quantile", quantile)];
                 family.add(labels, Quantile(nanos as f64 / 1e9))?;
             }
         }
@@ -77,29 +77,29 @@ impl Monitored for State {
 }
 
 /// How many messages each filter kept, dropped or failed on.
-fn counts(series: &mut Series<'_>, filters: &[FilterStats]) -> fmt::Result {
+fn write_message_counts(series: &mut Series<'_>, filters: &[FilterStats]) -> fmt::Result {
     type Count = fn(&FilterStats) -> i64;
     let counts: [(&str, &str, Count); 3] = [
         (
             "minimq_filter_kept_messages",
             "Messages a filter kept",
-            |of| of.matched,
+            |filter| filter.matched,
         ),
         (
             "minimq_filter_dropped_messages",
             "Messages a filter dropped",
-            |of| of.dropped,
+            |filter| filter.dropped,
         ),
         (
             "minimq_filter_failures",
             "Messages at which a filter failed",
-            |of| of.failed,
+            |filter| filter.failed,
         ),
     ];
     for (name, help, count) in counts {
         let mut family = series.family(name, help)?;
-        for of in filters {
-            family.add(labels(of), u64::try_from(count(of)).unwrap_or(0))?;
+        for filter in filters {
+            family.add(labels(filter), u64::try_from(count(filter)).unwrap_or(0))?;
         }
     }
     Ok(())

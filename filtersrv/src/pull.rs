@@ -1,5 +1,6 @@
-//! Pull requests (11). Each pull is forwarded to the broker under the consumer's own group, the answer passes through
-//! the filter, and the consumer gets what the filter keeps. If it keeps nothing, the server pulls again.
+//! The filter server's handler of consumers' pull requests. Each pull is forwarded to the broker, the returned messages
+//! run through the consumer's filter, and the consumer gets those that the filter keeps. If it keeps none, the server
+//! pulls again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,32 +20,32 @@ use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Answers, Responder};
 use tokio_util::sync::CancellationToken;
 
-use crate::active_filter::{ActiveFilter, Key};
-use crate::batch::End;
-use crate::filter_registry::Choice;
-use crate::flow::Permit;
+use crate::active_filter::{ActiveFilter, FilterKey};
+use crate::batch::BatchEnd;
+use crate::filter_registry::FilterChoice;
+use crate::flow::PullPermit;
 use crate::state::State;
 
-/// The longest time for which the broker may hold a pull.
-const LONGEST_SUSPEND: Duration = Duration::from_secs(19);
+/// The longest time for which the broker may hold a long poll.
+const MAX_LONG_POLL: Duration = Duration::from_secs(19);
 /// If no message matches, the server pulls up to this many batches, and for up to this time, before it answers.
-const LOOP_BATCHES: usize = 16;
-const LOOP_TIME: Duration = Duration::from_millis(500);
+const MAX_ROUNDS: usize = 16;
+const MAX_ROUNDS_TIME: Duration = Duration::from_millis(500);
 /// A filter that keeps few messages makes the server pull more than the consumer asks for, up to this many.
-const LARGEST_PULL: u32 = 1024;
+const MAX_PULL_MESSAGES: u32 = 1024;
 /// How long to wait for the broker's answer, in addition to the time for which it may hold the pull.
-const ANSWER_TIME: Duration = Duration::from_secs(10);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a pull without a filter waits for an upload.
 const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The content of a pull, copied from the read buffer.
 #[derive(Debug)]
 struct Pull {
-    key: Key,
+    key: FilterKey,
     connection: u64,
     /// The consumer's account, whose quota the broker applies.
     account: Option<String>,
-    /// The consumer takes no filter that another connection has uploaded.
+    /// The consumer accepts only a filter that was uploaded on its own connection.
     own_filter: bool,
     queue_id: i32,
     offset: i64,
@@ -79,7 +80,8 @@ impl Answer {
     }
 }
 
-/// The offsets known so far.
+/// The progress of a pull: its first offset, the next offset to read, and the queue's bounds as the broker last
+/// reported them.
 #[derive(Debug)]
 struct Offsets {
     begin: i64,
@@ -109,24 +111,24 @@ impl Offsets {
     }
 
     /// Tells the consumer to pull again from the offset reached so far.
-    fn nothing_yet(&self) -> Answer {
+    fn retry_immediately(&self) -> Answer {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
 
     /// If messages have been skipped, reports that progress instead of the failure.
     fn or_progress(&self, failed: Answer) -> Answer {
         if self.progressed() {
-            self.nothing_yet()
+            self.retry_immediately()
         } else {
             failed
         }
     }
 }
 
-/// Handles code 11. `gone` is cancelled when the connection ends.
+/// Handles a pull request. `disconnected` is cancelled when the connection closes.
 pub(crate) fn pull(
     state: &Arc<State>,
-    gone: &CancellationToken,
+    disconnected: &CancellationToken,
     rights: Rights,
     command: &Command,
     answers: &mut Answers<'_>,
@@ -137,31 +139,31 @@ pub(crate) fn pull(
         Ok(pull) => pull,
         Err(remark) => return answers.refuse(id, response::SYSTEM_ERROR, &remark),
     };
-    let permit = match state.flow.begin(&pull.key.group) {
+    let permit = match state.flow.try_acquire(&pull.key.group) {
         Ok(permit) => permit,
         Err(remark) => return answers.refuse(id, response::SYSTEM_BUSY, &remark),
     };
     let responder = answers.later(id);
-    let (state, gone) = (state.clone(), gone.clone());
+    let (state, disconnected) = (state.clone(), disconnected.clone());
     tokio::spawn(async move {
-        // The broker sees only this server's account.
+        // The broker sees only this server's account, so a revocation of the consumer's rights must be watched here.
         let key = pull.key.clone();
         let needed = AccessLevel::Consume.on_both(&key.group, &key.topic);
         tokio::select! {
             biased;
-            () = gone.cancelled() => {}
+            () = disconnected.cancelled() => {}
             denied = rights.wait_until_denied(|rights| rights.require(needed)) => {
                 responder.refuse(denied.code(), &denied.remark());
             }
             (answer, permit) = serve(&state, pull, permit) => {
-                respond(responder, consumable(&rights, &key.topic, answer), permit);
+                respond(responder, truncate_to_permitted(&rights, &key.topic, answer), permit);
             }
         }
     });
 }
 
-/// Ends an answer before the first retry or dead letter of a topic that the consumer may not read.
-fn consumable(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
+/// Truncates an answer before the first retry or dead letter whose original topic the consumer may not read.
+fn truncate_to_permitted(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
     if !rights.checks_each_message_of(topic) {
         return answer;
     }
@@ -206,7 +208,7 @@ fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, St
         0
     };
     Ok(Pull {
-        key: Key {
+        key: FilterKey {
             topic: header.topic.into(),
             group: header.consumer_group.into(),
         },
@@ -216,17 +218,17 @@ fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, St
         queue_id: header.queue_id,
         offset: header.queue_offset,
         count: header.max_msg_nums.unsigned_abs(),
-        suspend: Duration::from_millis(suspend).min(LONGEST_SUSPEND),
+        suspend: Duration::from_millis(suspend).min(MAX_LONG_POLL),
         commit: has(pull_flag::COMMIT_OFFSET).then_some(header.commit_offset),
         sub_version: header.sub_version,
     })
 }
 
-fn respond(responder: Responder, mut answer: Answer, permit: Permit) {
+fn respond(responder: Responder, mut answer: Answer, permit: PullPermit) {
     // All records are slices of one buffer, which is freed when the last of them is written. So it is enough to track
     // one.
     if let Some(largest) = answer.records.iter_mut().max_by_key(|part| part.len()) {
-        *largest = permit.until_taken(std::mem::take(largest));
+        *largest = permit.release_when_sent(std::mem::take(largest));
     }
     responder.respond_head(
         answer.code,
@@ -236,16 +238,17 @@ fn respond(responder: Responder, mut answer: Answer, permit: Permit) {
     );
 }
 
-async fn serve(state: &State, pull: Pull, mut permit: Permit) -> (Answer, Permit) {
-    let answer = match ready(state, &pull).await {
-        Ok(filter) => pull_on(state, &pull, &filter, &mut permit).await,
+async fn serve(state: &State, pull: Pull, mut permit: PullPermit) -> (Answer, PullPermit) {
+    let answer = match ready_filter(state, &pull).await {
+        Ok(filter) => pull_until_match(state, &pull, &filter, &mut permit).await,
         Err(answer) => answer,
     };
     (answer, permit)
 }
 
-/// The filter, if the broker is to be asked: this server is registered, and the filter is not paused.
-async fn ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
+/// Returns the filter for this pull. Refuses if the server is stopping or unregistered, or if the filter is missing or
+/// paused.
+async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     if state.stop.is_cancelled() {
         return Err(Answer::error(
             "the filter server is stopping; pull from another one".to_owned(),
@@ -258,21 +261,22 @@ async fn ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> 
         )));
     }
     let filter = filter_for(state, pull).await?;
-    match filter.why_paused() {
+    match filter.backoff_reason() {
         None => Ok(filter),
-        Some(why) => Err(Answer::error(format!(
-            "do Message Filter Exception, {} {why}",
+        Some(reason) => Err(Answer::error(format!(
+            "do Message Filter Exception, {} {reason}",
             pull.key
         ))),
     }
 }
 
-/// Whether a pull must not get the filter of another member. That holds in a group that broadcasts.
+/// Whether the pull must use a filter uploaded on its own connection, and not another member's. That is required in a
+/// broadcasting group.
 async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.own_filter {
         return true;
     }
-    // Only members that share their queues commit with a pull.
+    // Only consumers in clustering mode commit offsets with a pull.
     if pull.commit.is_some() {
         return false;
     }
@@ -283,14 +287,15 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     has_own || may_broadcast(state, &pull.key.group).await
 }
 
-/// Stock consumers tell only the broker that they broadcast. They do so before each upload.
+/// Asks the broker whether the group broadcasts, and assumes so on errors. RocketMQ's consumers report their mode only
+/// to the broker, which they do before each upload.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,
     };
-    let question = Command::request_with(request::GET_CONSUMER_CONNECTION_LIST, &header);
+    let query = Command::request_with(request::GET_CONSUMER_CONNECTION_LIST, &header);
     let broker = &state.config.connect_which_broker;
-    let Ok(answer) = state.client.call(broker, question, ANSWER_TIME).await else {
+    let Ok(answer) = state.client.call(broker, query, BROKER_TIMEOUT).await else {
         return true;
     };
     match answer.code {
@@ -305,7 +310,7 @@ async fn may_broadcast(state: &State, group: &str) -> bool {
 
 /// The filter for this pull. Waits a moment for an upload if there is none.
 async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
-    // In repository mode the whole group has one filter, which nobody uploads.
+    // If filters are fetched from a repository instead of uploaded, the whole group has one filter.
     let wants_own =
         state.config.client_upload_filter_class_enable && needs_own_filter(state, pull).await;
     let deadline = tokio::time::Instant::now() + UPLOAD_WAIT;
@@ -316,42 +321,47 @@ async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Ans
         let choice = {
             let mut registry = state.registry.lock();
             match wants_own && registry.lacks_upload(pull.connection, &pull.key) {
-                true => Choice::None(None),
+                true => FilterChoice::None(None),
                 false => registry.choose(pull.connection, &pull.key, Instant::now()),
             }
         };
-        if let Choice::Filter(filter) = choice {
+        if let FilterChoice::Filter(filter) = choice {
             return Ok(filter);
         }
         if tokio::time::timeout_at(deadline, uploaded).await.is_err() {
-            return Err(Answer::error(why_none(&choice, &pull.key)));
+            return Err(Answer::error(missing_filter_remark(&choice, &pull.key)));
         }
     }
 }
 
-fn why_none(choice: &Choice, key: &Key) -> String {
+fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
     match choice {
-        Choice::NoClass(why) => {
-            let why = why
+        FilterChoice::NotFetched(reason) => {
+            let reason = reason
                 .as_deref()
                 .unwrap_or("the repository has not been asked yet");
-            format!("Find Filter class failed, registered but no class: {why}, {key}")
+            format!("Find Filter class failed, registered but no class: {reason}, {key}")
         }
-        Choice::None(Some(why)) => {
+        FilterChoice::None(Some(reason)) => {
             format!(
-                "Find Filter class failed, not registered: the upload was refused: {why}, {key}"
+                "Find Filter class failed, not registered: the upload was refused: {reason}, {key}"
             )
         }
-        Choice::Ambiguous => format!(
+        FilterChoice::Ambiguous => format!(
             "Find Filter class failed, upload first: members of the group use different filters and this connection has uploaded none, {key}"
         ),
-        Choice::None(None) | Choice::Filter(_) => {
+        FilterChoice::None(None) | FilterChoice::Filter(_) => {
             format!("Find Filter class failed, not registered, upload first, {key}")
         }
     }
 }
 
-async fn pull_on(state: &State, pull: &Pull, filter: &ActiveFilter, permit: &mut Permit) -> Answer {
+async fn pull_until_match(
+    state: &State,
+    pull: &Pull,
+    filter: &ActiveFilter,
+    permit: &mut PullPermit,
+) -> Answer {
     let begin = Instant::now();
     let mut offsets = Offsets {
         begin: pull.offset,
@@ -359,26 +369,26 @@ async fn pull_on(state: &State, pull: &Pull, filter: &ActiveFilter, permit: &mut
         min: 0,
         max: 0,
     };
-    for round in 0..LOOP_BATCHES {
+    for round in 0..MAX_ROUNDS {
         let elapsed = begin.elapsed();
-        if round > 0 && elapsed >= LOOP_TIME {
+        if round > 0 && elapsed >= MAX_ROUNDS_TIME {
             break;
         }
         let suspend = if round == 0 {
             pull.suspend
         } else {
-            pull.suspend.min(LOOP_TIME).saturating_sub(elapsed)
+            pull.suspend.min(MAX_ROUNDS_TIME).saturating_sub(elapsed)
         };
         let count = filter
-            .needs_for(pull.count)
-            .min(LARGEST_PULL)
+            .estimate_reads_for(pull.count)
+            .min(MAX_PULL_MESSAGES)
             .max(pull.count);
-        let request = forward(state, pull, (offsets.next, count), suspend, round == 0);
+        let request = broker_request(state, pull, (offsets.next, count), suspend, round == 0);
         let broker = &state.config.connect_which_broker;
-        let call = state.client.call(broker, request, suspend + ANSWER_TIME);
+        let call = state.client.call(broker, request, suspend + BROKER_TIMEOUT);
         let answered = tokio::select! {
             answered = call => answered,
-            () = state.stop.cancelled() => return offsets.nothing_yet(),
+            () = state.stop.cancelled() => return offsets.retry_immediately(),
         };
         let command = match answered {
             Ok(command) => command,
@@ -387,28 +397,28 @@ async fn pull_on(state: &State, pull: &Pull, filter: &ActiveFilter, permit: &mut
                     .or_progress(Answer::error(format!("Pull Callback Exception, {error}")));
             }
         };
-        match after_answer(state, pull, &command, &mut offsets, permit).await {
-            Step::On => {}
+        match handle_broker_answer(state, pull, &command, &mut offsets, permit).await {
+            Step::PullAgain => {}
             Step::Answer(answer) => return answer,
         }
     }
-    offsets.nothing_yet()
+    offsets.retry_immediately()
 }
 
 /// What to do after an answer of the broker.
 enum Step {
     /// Pull again, because there is nothing for the consumer.
-    On,
+    PullAgain,
     /// Send this answer.
     Answer(Answer),
 }
 
-async fn after_answer(
+async fn handle_broker_answer(
     state: &State,
     pull: &Pull,
     command: &Command,
     offsets: &mut Offsets,
-    permit: &mut Permit,
+    permit: &mut PullPermit,
 ) -> Step {
     let code = command.code;
     let known = [
@@ -437,13 +447,13 @@ async fn after_answer(
     if code != response::SUCCESS {
         // First report the skipped messages. The consumer's next pull gets this answer again.
         return Step::Answer(if offsets.progressed() {
-            offsets.nothing_yet()
+            offsets.retry_immediately()
         } else {
             offsets.next = header.next_begin_offset;
             offsets.answer(code, Vec::new())
         });
     }
-    if let Err(overload) = permit.hold(command.body.len()) {
+    if let Err(overload) = permit.reserve_bytes(command.body.len()) {
         return Step::Answer(offsets.or_progress(Answer::refusal(response::SYSTEM_BUSY, overload)));
     }
     // Another filter may have been uploaded while the broker held the pull.
@@ -458,28 +468,31 @@ async fn after_answer(
     {
         Ok(batch) => batch,
         Err(reason) => {
-            return Step::Answer(offsets.or_progress(failure(offsets, &pull.key, &reason)));
+            return Step::Answer(offsets.or_progress(filter_failure(offsets, &pull.key, &reason)));
         }
     };
     let failed = match batch.end {
-        End::All => {
+        BatchEnd::All => {
             offsets.next = header.next_begin_offset;
             None
         }
-        End::Undecided(next) => {
+        BatchEnd::Undecided(next) => {
             offsets.next = next;
             None
         }
-        End::Failed { offset, reason, .. } => {
+        BatchEnd::Failed { offset, reason, .. } => {
             offsets.next = offset;
-            Some(failure(
+            Some(filter_failure(
                 offsets,
                 &pull.key,
                 &format!("queue offset {offset}: {reason}"),
             ))
         }
-        End::Damaged { behind, reason } => {
-            offsets.next = behind.unwrap_or(offsets.next);
+        BatchEnd::Corrupt {
+            next_offset,
+            reason,
+        } => {
+            offsets.next = next_offset.unwrap_or(offsets.next);
             Some(Answer::error(format!(
                 "Pull Callback Exception, the broker's answer is damaged: {reason}"
             )))
@@ -488,11 +501,11 @@ async fn after_answer(
     match failed {
         _ if !batch.kept.is_empty() => Step::Answer(offsets.answer(response::SUCCESS, batch.kept)),
         Some(failed) => Step::Answer(offsets.or_progress(failed)),
-        None => Step::On,
+        None => Step::PullAgain,
     }
 }
 
-fn failure(offsets: &Offsets, key: &Key, reason: &str) -> Answer {
+fn filter_failure(offsets: &Offsets, key: &FilterKey, reason: &str) -> Answer {
     Answer {
         remark: Some(format!("do Message Filter Exception, {key} {reason}")),
         ..offsets.answer(response::SYSTEM_ERROR, Vec::new())
@@ -500,17 +513,17 @@ fn failure(offsets: &Offsets, key: &Key, reason: &str) -> Answer {
 }
 
 /// The pull request for the broker.
-fn forward(
+fn broker_request(
     state: &State,
     pull: &Pull,
     (offset, count): (i64, u32),
     suspend: Duration,
     first: bool,
 ) -> Command {
-    let own = state.config.pull_as_own_group;
-    let commit = pull.commit.filter(|_| first && own);
+    let as_consumer_group = state.config.pull_as_own_group;
+    let commit = pull.commit.filter(|_| first && as_consumer_group);
     let header = PullMessageRequest {
-        consumer_group: if own {
+        consumer_group: if as_consumer_group {
             &pull.key.group
         } else {
             FILTERSRV_CONSUMER_GROUP
@@ -535,7 +548,7 @@ fn forward(
     if let Some(account) = &pull.account {
         request.ext.push(FOR_ACCOUNT, account);
     }
-    match own {
+    match as_consumer_group {
         true => request,
         false => request.with_ext(FOR_GROUP, &pull.key.group),
     }

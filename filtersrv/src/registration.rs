@@ -1,6 +1,6 @@
-//! Registers this server with its broker: at start, every 10 s, and at once when the connection is lost. While the
-//! broker cannot be reached, the pauses between attempts grow. The broker removes the server when its connection
-//! ends, so closing the connection unregisters it.
+//! Registers this filter server with its broker: at startup, periodically (every 10 s by default), and at once when the
+//! connection is lost. Failed attempts are retried with exponential backoff. The broker removes the filter server when
+//! its connection ends, so closing the connection unregisters it.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,8 +22,8 @@ use crate::config::FiltersrvConfig;
 
 /// Time limit of a registration.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause after a failed registration: at first, and at most.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The first and the longest backoff after a failed registration.
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// The pauses between attempts.
 #[derive(Debug)]
@@ -31,13 +31,13 @@ struct BackOff(Duration);
 
 impl BackOff {
     fn new() -> Self {
-        Self(PAUSE.0)
+        Self(BACKOFF_RANGE.0)
     }
 
     /// The pause after one more failure. Doubles each time, up to the longest.
     fn next(&mut self) -> Duration {
         let pause = self.0;
-        self.0 = (pause * 2).min(PAUSE.1);
+        self.0 = (pause * 2).min(BACKOFF_RANGE.1);
         pause
     }
 }
@@ -47,31 +47,31 @@ impl BackOff {
 pub(crate) struct BrokerIdentity {
     pub(crate) name: String,
     pub(crate) id: i64,
-    admits_anybody: bool,
+    allows_anonymous: bool,
 }
 
 /// The registration of this server.
 pub(crate) struct Registration {
     broker: String,
-    /// Set when the port is bound, before [`Registration::keep`].
+    /// The address for consumers. Set when the port is bound, before `run`.
     address: OnceLock<String>,
     interval: Duration,
-    /// Its connection is for the registration and the broker's requests. Pulls have another one.
+    /// The client for registrations and for the broker's requests. Pulls use a separate connection.
     client: Client,
-    known: watch::Sender<Option<BrokerIdentity>>,
+    identity: watch::Sender<Option<BrokerIdentity>>,
     /// Why the last registration failed.
     failure: Mutex<Option<String>>,
 }
 
 impl Registration {
-    /// Does not register yet.
+    /// Creates the state only. `run` does the registering.
     pub(crate) fn new(config: &FiltersrvConfig, client: Client) -> Self {
         Self {
             broker: config.connect_which_broker.clone(),
             address: OnceLock::new(),
             interval: Duration::from_millis(config.register_interval),
             client,
-            known: watch::Sender::new(None),
+            identity: watch::Sender::new(None),
             failure: Mutex::new(Some("it has not answered".to_owned())),
         }
     }
@@ -81,11 +81,11 @@ impl Registration {
         let _ = self.address.set(address);
     }
 
-    pub(crate) fn broker_admits_anybody(&self) -> bool {
-        self.known
+    pub(crate) fn broker_allows_anonymous(&self) -> bool {
+        self.identity
             .borrow()
             .as_ref()
-            .is_some_and(|broker| broker.admits_anybody)
+            .is_some_and(|broker| broker.allows_anonymous)
     }
 
     /// The address for consumers.
@@ -95,11 +95,11 @@ impl Registration {
 
     /// The broker, after the first registration.
     pub(crate) fn broker(&self) -> Option<BrokerIdentity> {
-        self.known.borrow().clone()
+        self.identity.borrow().clone()
     }
 
-    /// Why consumers do not find this server.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    /// A health message if the last registration has failed, or none has succeeded yet.
+    pub(crate) fn problem(&self) -> Option<String> {
         let failure = self.failure.lock().clone()?;
         Some(format!(
             "the broker {} has not taken this filter server yet: {failure}",
@@ -110,14 +110,14 @@ impl Registration {
     /// Waits for the first registration.
     pub(crate) async fn registered(&self) {
         // `self` owns the sender, so this cannot fail.
-        let _ = self.known.subscribe().wait_for(Option::is_some).await;
+        let _ = self.identity.subscribe().wait_for(Option::is_some).await;
     }
 
     /// Keeps this server registered until `stop`, then unregisters it.
-    pub(crate) async fn keep(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut back_off = BackOff::new();
         loop {
-            let soonest = Instant::now() + PAUSE.0;
+            let earliest_retry = Instant::now() + BACKOFF_RANGE.0;
             let attempt = tokio::select! {
                 attempt = self.register() => attempt,
                 () = stop.cancelled() => break,
@@ -126,7 +126,7 @@ impl Registration {
             let (wait, connection) = match attempt {
                 Ok((connection, identity)) => {
                     back_off = BackOff::new();
-                    self.learn(identity, &connection).await;
+                    self.record_identity(identity, &connection).await;
                     (self.interval, Some(connection))
                 }
                 Err(reason) => {
@@ -149,7 +149,7 @@ impl Registration {
                     // registration and then close the connection.
                     tokio::select! {
                         () = stop.cancelled() => break,
-                        () = tokio::time::sleep_until(soonest) => {}
+                        () = tokio::time::sleep_until(earliest_retry) => {}
                     }
                 }
             }
@@ -179,14 +179,14 @@ impl Registration {
         let identity = BrokerIdentity {
             name: header.broker_name.to_owned(),
             id: header.broker_id,
-            admits_anybody: answer.ext.contains(ADMITS_ANYBODY_FIELD),
+            allows_anonymous: answer.ext.contains(ADMITS_ANYBODY_FIELD),
         };
         Ok((connection, identity))
     }
 
-    async fn learn(&self, identity: BrokerIdentity, connection: &Connection) {
+    async fn record_identity(&self, identity: BrokerIdentity, connection: &Connection) {
         let new = self
-            .known
+            .identity
             .send_replace(Some(identity.clone()))
             .is_none_or(|old| old != identity);
         if new {

@@ -1,6 +1,6 @@
-//! Repository mode: consumers only register class names, and the modules are fetched over HTTP from a configured URL,
-//! so that only its owner decides what runs here. A new name is fetched at once, then all names are checked
-//! regularly. Unchanged modules are not sent again.
+//! The filter server's repository mode: consumers only register class names, and the WebAssembly modules are fetched
+//! over HTTP from a configured URL, so that only the repository's owner decides what runs here. A new name is fetched
+//! at once, and all names are polled with conditional requests.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -12,36 +12,36 @@ use bytes::Bytes;
 use minimq_filter_engine::FilterHash;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 
-use crate::active_filter::Key;
+use crate::active_filter::FilterKey;
 use crate::config::FiltersrvConfig;
-use crate::filter_registry::UploadHead;
+use crate::filter_registry::UploadInfo;
 use crate::state::State;
 
 /// Time limit to connect, and for each pause within an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one module.
-const WHOLE: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fetches modules.
 pub(crate) struct Repository {
     url: String,
-    hashes: bool,
+    verifies_hashes: bool,
     interval: Duration,
-    most: u64,
+    max_bytes: u64,
     agent: ureq::Agent,
 }
 
-/// Result of the last fetch of a module.
+/// The `ETag` and `Last-Modified` of a module's last fetch.
 #[derive(Debug, Default, Clone)]
-struct Known {
-    tag: Option<String>,
+struct CacheValidators {
+    etag: Option<String>,
     modified: Option<String>,
 }
 
 /// An answer of the repository.
 enum Fetched {
-    Same,
-    Module(Bytes, Known),
+    NotModified,
+    Module(Bytes, CacheValidators),
 }
 
 impl Repository {
@@ -55,7 +55,7 @@ impl Repository {
             .tls_config(tls.build())
             .timeout_connect(Some(TIMEOUT))
             .timeout_recv_response(Some(TIMEOUT))
-            .timeout_global(Some(WHOLE))
+            .timeout_global(Some(FETCH_TIMEOUT))
             .http_status_as_error(false)
             .user_agent(concat!("mqfiltersrv/", env!("CARGO_PKG_VERSION")))
             .build()
@@ -66,39 +66,39 @@ impl Repository {
                 .trim()
                 .trim_end_matches('/')
                 .to_owned(),
-            hashes: config.filter_class_repertory_hashes,
+            verifies_hashes: config.filter_class_repertory_hashes,
             interval: Duration::from_millis(config.filter_class_repertory_interval),
             // Text and base64 are longer than the binary form.
-            most: config.max_filter_module_size.0.saturating_mul(2),
+            max_bytes: config.max_filter_module_size.0.saturating_mul(2),
             agent,
         })
     }
 
     /// Fetches modules until the server stops.
-    pub(crate) async fn keep(self: Arc<Self>, state: Arc<State>) {
-        let mut known: HashMap<Arc<str>, Known> = HashMap::new();
+    pub(crate) async fn run(self: Arc<Self>, state: Arc<State>) {
+        let mut validators: HashMap<Arc<str>, CacheValidators> = HashMap::new();
         loop {
             let classes = state.registry.lock().classes();
-            known.retain(|name, _| classes.contains_key(name));
+            validators.retain(|name, _| classes.contains_key(name));
             for (name, keys) in classes {
                 if state.stop.is_cancelled() {
                     return;
                 }
-                // If a group still lacks this module, it must be sent even if it is unchanged.
+                // If a group still lacks this module, fetch it unconditionally.
                 let lacking = keys.iter().any(|key| state.lacks_filter(key));
-                let before = known
+                let previous = validators
                     .get(&name)
                     .filter(|_| !lacking)
                     .cloned()
                     .unwrap_or_default();
-                match self.take(&state, &name, &keys, before).await {
-                    Ok(Some(now)) => drop(known.insert(name, now)),
+                match self.fetch_and_install(&state, &name, &keys, previous).await {
+                    Ok(Some(latest)) => drop(validators.insert(name, latest)),
                     Ok(None) => {}
                     Err(reason) => {
                         tracing::warn!(%name, reason, "the repository gave no filter");
                         let mut registry = state.registry.lock();
                         for key in &keys {
-                            registry.refused(key, reason.clone(), Instant::now());
+                            registry.record_refusal(key, reason.clone(), Instant::now());
                         }
                     }
                 }
@@ -106,33 +106,38 @@ impl Repository {
             tokio::select! {
                 () = state.stop.cancelled() => return,
                 () = tokio::time::sleep(self.interval) => {}
-                () = state.class_wanted.notified() => {}
+                () = state.class_registered.notified() => {}
             }
         }
     }
 
-    async fn take(
+    /// Fetches and compiles a module, and installs it for `keys`. Returns its new validators, or `None` if it is
+    /// unchanged.
+    async fn fetch_and_install(
         self: &Arc<Self>,
         state: &State,
         name: &Arc<str>,
-        keys: &[Key],
-        before: Known,
-    ) -> Result<Option<Known>, String> {
+        keys: &[FilterKey],
+        previous: CacheValidators,
+    ) -> Result<Option<CacheValidators>, String> {
         let (this, class) = (self.clone(), name.clone());
-        let fetched = tokio::task::spawn_blocking(move || this.fetch(&class, &before))
+        let fetched = tokio::task::spawn_blocking(move || this.fetch(&class, &previous))
             .await
             .map_err(|error| error.to_string())??;
-        let Fetched::Module(module, known) = fetched else {
+        let Fetched::Module(module, validators) = fetched else {
             return Ok(None);
         };
         let hash = FilterHash::of(&module);
-        let mut flight = state
+        let mut compilation = state
             .compiler
             .compile(hash, module)
             .map_err(|busy| busy.to_string())?;
-        let filter = flight.land().await.map_err(|error| error.to_string())?;
+        let filter = compilation
+            .wait()
+            .await
+            .map_err(|error| error.to_string())?;
         for key in keys {
-            let head = UploadHead {
+            let info = UploadInfo {
                 key: key.clone(),
                 class_name: name.clone(),
                 crc: 0,
@@ -142,22 +147,22 @@ impl Repository {
             state
                 .registry
                 .lock()
-                .replace(&head, &filter, Instant::now())
+                .replace(&info, &filter, Instant::now())
                 .map_err(|error| error.to_string())?;
         }
         tracing::info!(%name, %hash, "filter of the repository in use");
         state.uploaded.notify_waiters();
-        Ok(Some(known))
+        Ok(Some(validators))
     }
 
-    /// Sends one or two requests. Blocks until they are answered.
-    fn fetch(&self, name: &str, before: &Known) -> Result<Fetched, String> {
+    /// Downloads a module, and its hash file if hashes are verified. Blocks.
+    fn fetch(&self, name: &str, previous: &CacheValidators) -> Result<Fetched, String> {
         let url = format!("{}/{name}.wasm", self.url);
         let mut request = self.agent.get(&url);
-        if let Some(tag) = &before.tag {
-            request = request.header("If-None-Match", tag);
+        if let Some(etag) = &previous.etag {
+            request = request.header("If-None-Match", etag);
         }
-        if let Some(modified) = &before.modified {
+        if let Some(modified) = &previous.modified {
             request = request.header("If-Modified-Since", modified);
         }
         let answer = request
@@ -170,39 +175,39 @@ impl Repository {
                 .and_then(|value| value.to_str().ok())
                 .map(str::to_owned)
         };
-        let known = Known {
-            tag: header("ETag"),
+        let validators = CacheValidators {
+            etag: header("ETag"),
             modified: header("Last-Modified"),
         };
         match answer.status().as_u16() {
-            304 => return Ok(Fetched::Same),
+            304 => return Ok(Fetched::NotModified),
             200 => {}
             status => return Err(format!("GET {url}: status {status}")),
         }
-        let module = self.read(&url, answer, self.most)?;
-        if self.hashes {
+        let module = self.read(&url, answer, self.max_bytes)?;
+        if self.verifies_hashes {
             self.check_hash(&url, &module)?;
         }
-        Ok(Fetched::Module(module.into(), known))
+        Ok(Fetched::Module(module.into(), validators))
     }
 
     fn read(
         &self,
         url: &str,
         answer: ureq::http::Response<ureq::Body>,
-        most: u64,
+        max_bytes: u64,
     ) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         let mut reader = answer
             .into_body()
             .into_reader()
-            .take(most.saturating_add(1));
+            .take(max_bytes.saturating_add(1));
         reader
             .read_to_end(&mut bytes)
             .map_err(|error| format!("GET {url}: {error}"))?;
-        if bytes.len() as u64 > most {
+        if bytes.len() as u64 > max_bytes {
             return Err(format!(
-                "GET {url}: longer than the {most} bytes that are accepted"
+                "GET {url}: longer than the {max_bytes} bytes that are accepted"
             ));
         }
         Ok(bytes)
@@ -222,13 +227,13 @@ impl Repository {
         }
         let text = self.read(&url, answer, 4096)?;
         let text = String::from_utf8_lossy(&text);
-        let wanted = text.split_whitespace().next().unwrap_or_default();
+        let expected = text.split_whitespace().next().unwrap_or_default();
         let hash = FilterHash::of(module).to_string();
-        if wanted.eq_ignore_ascii_case(&hash) {
+        if expected.eq_ignore_ascii_case(&hash) {
             Ok(())
         } else {
             Err(format!(
-                "{url} says {wanted:.64}, but the module has {hash}"
+                "{url} says {expected:.64}, but the module has {hash}"
             ))
         }
     }
@@ -236,25 +241,28 @@ impl Repository {
 
 /// Reads the certificates of a PEM file.
 fn certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
-    let fault = |what: String| {
+    let file_error = |what: String| {
         let key = "filterClassRepertoryTrustCertPath";
         io::Error::other(format!("{key} {}: {what}", path.display()))
     };
-    let text = std::fs::read(path).map_err(|error| fault(error.to_string()))?;
+    let text = std::fs::read(path).map_err(|error| file_error(error.to_string()))?;
     let mut all = Vec::new();
     for item in parse_pem(&text) {
-        if let PemItem::Certificate(certificate) = item.map_err(|error| fault(error.to_string()))? {
+        if let PemItem::Certificate(certificate) =
+            item.map_err(|error| file_error(error.to_string()))?
+        {
             all.push(certificate);
         }
     }
     if all.is_empty() {
-        return Err(fault("there is no certificate in it".to_owned()));
+        return Err(file_error("there is no certificate in it".to_owned()));
     }
     Ok(all)
 }
 
-/// Registers the class name that a group uses. The error is the remark.
-pub(crate) fn want_class(state: &State, key: &Key, name: &str) -> Result<(), String> {
+/// Registers the class name that a group uses, and triggers a fetch if it is new. The error is the text for the
+/// consumer.
+pub(crate) fn register_class(state: &State, key: &FilterKey, name: &str) -> Result<(), String> {
     if !is_class_name(name) {
         return Err(format!(
             "className {name:?} is not a valid name for the repository: letters, digits, . _ - $"
@@ -265,15 +273,15 @@ pub(crate) fn want_class(state: &State, key: &Key, name: &str) -> Result<(), Str
         .lock()
         .register_class(key, name, Instant::now());
     if registered.map_err(|error| error.to_string())? {
-        state.class_wanted.notify_one();
+        state.class_registered.notify_one();
     }
     Ok(())
 }
 
 /// Whether a name is safe in the path of a URL.
 fn is_class_name(name: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '$');
-    name.chars().all(plain) && !name.split('.').any(str::is_empty)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '$');
+    name.chars().all(is_allowed) && !name.split('.').any(str::is_empty)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A running filter server: its start, its regular tasks and its end.
+//! Starts and stops a filter server, which runs message filters beside a broker, and spawns its periodic tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,20 +22,20 @@ use crate::compiler::Compiler;
 use crate::config::FiltersrvConfig;
 use crate::deployed::BrokerRequests;
 use crate::filter_registry::FilterRegistry;
-use crate::flow::{Flow, FlowLimits};
+use crate::flow::{FlowControl, FlowLimits};
 use crate::handler::Handler;
-use crate::loaded::Loaded;
+use crate::loaded::LoadedFilters;
 use crate::registration::{Registration, signer};
 use crate::repository::Repository;
 use crate::state::State;
 use crate::upload;
 
 /// How often the statistics of filters are logged.
-const LOG: Duration = Duration::from_secs(60);
+const STATS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the ACL file is checked for changes.
-const ACCOUNTS: Duration = Duration::from_millis(500);
+const ACL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for open requests after the server has stopped accepting new ones.
-const FINISH: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a filter server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -65,8 +65,8 @@ pub struct FilterServer;
 pub struct Running {
     server: ServerHandle,
     state: Arc<State>,
-    unlist: CancellationToken,
-    registering: tokio::task::JoinHandle<()>,
+    stop_registration: CancellationToken,
+    registration_task: tokio::task::JoinHandle<()>,
     monitoring: Option<Monitoring>,
     _port: Arc<LocalServer>,
 }
@@ -78,93 +78,100 @@ impl FilterServer {
     /// # Errors
     /// [`StartError`]. It is not an error if the broker cannot be reached.
     pub fn start(config: &Config<FiltersrvConfig>) -> Result<Running, StartError> {
-        let keys = config.to_arc();
-        let users = keys.users()?;
-        let access = if keys.acl_enable || users.is_some() {
+        let settings = config.to_arc();
+        let users = settings.user_settings()?;
+        let access = if settings.acl_enable || users.is_some() {
             Some(Arc::new(AccessControl::open_kinds(
-                keys.acl(),
-                keys.acl_enable,
+                settings.acl(),
+                settings.acl_enable,
                 users,
                 Clock::system(),
             )?))
         } else {
             None
         };
-        let engine = Engine::new(keys.engine())?;
-        let compiler = Compiler::start(engine.clone(), keys.max_compile_queue)?;
+        let engine = Engine::new(settings.engine())?;
+        let compiler = Compiler::start(engine.clone(), settings.max_compile_queue)?;
         let client = || ClientConfig {
-            signer: signer(&keys),
-            tls: keys.client_tls(),
+            signer: signer(&settings),
+            tls: settings.client_tls(),
             ..ClientConfig::default()
         };
         let requests = Arc::new(BrokerRequests::default());
-        let registered = Client::with_requests(client(), requests.clone())?;
+        let registration_client = Client::with_requests(client(), requests.clone())?;
         let bytes =
             |size: minimq_common::config::ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
         let limits = FlowLimits {
-            pulls_per_group: keys.max_pulls_per_group,
-            pulls: keys.max_pulls,
-            bytes_per_group: bytes(keys.max_pulled_bytes_per_group),
-            bytes: bytes(keys.max_pulled_bytes),
+            pulls_per_group: settings.max_pulls_per_group,
+            pulls: settings.max_pulls,
+            bytes_per_group: bytes(settings.max_pulled_bytes_per_group),
+            bytes: bytes(settings.max_pulled_bytes),
         };
-        let budget = Duration::from_millis(keys.filter_batch_timeout);
-        let repository = if keys.client_upload_filter_class_enable {
+        let budget = Duration::from_millis(settings.filter_batch_timeout);
+        let repository = if settings.client_upload_filter_class_enable {
             None
         } else {
-            Some(Arc::new(Repository::new(&keys)?))
+            Some(Arc::new(Repository::new(&settings)?))
         };
         let state = Arc::new(State {
-            registration: Arc::new(Registration::new(&keys, registered)),
-            batches: BatchRunner::new(keys.threads(), keys.error_policy()?, budget),
-            registry: Mutex::new(FilterRegistry::new(keys.max_filters)),
-            deployed: Loaded::default(),
+            registration: Arc::new(Registration::new(&settings, registration_client)),
+            batches: BatchRunner::new(settings.threads(), settings.error_policy()?, budget),
+            registry: Mutex::new(FilterRegistry::new(settings.max_filters)),
+            deployed: LoadedFilters::default(),
             uploaded: Notify::new(),
-            uploads: Arc::new(Semaphore::new(upload::PERMITS)),
-            flow: Flow::new(limits),
+            upload_permits: Arc::new(Semaphore::new(upload::TOTAL_PERMITS)),
+            flow: FlowControl::new(limits),
             client: Client::new(client())?,
-            class_wanted: Notify::new(),
+            class_registered: Notify::new(),
             stop: CancellationToken::new(),
             access,
             engine,
             compiler,
-            config: keys.clone(),
+            config: settings.clone(),
         });
-        requests.serve(&state);
+        requests.set_state(&state);
         let server = ServerConfig {
-            addrs: vec![keys.listen_addr()?],
-            limits: keys.limits(),
-            tls: keys.tls(),
+            addrs: vec![settings.listen_addr()?],
+            limits: settings.limits(),
+            tls: settings.tls(),
         };
         // The port may be chosen by the kernel, so the address for consumers is only known now.
         let server = Server::bind(server, Arc::new(Handler(state.clone())))?;
         let port = server.local_addrs().first().map_or(0, SocketAddr::port);
-        state.registration.set_address(keys.advertised(port));
+        state.registration.set_address(settings.advertised(port));
         let node = Node {
             cluster: None,
             kind: "filtersrv",
             id: state.registration.address().to_owned(),
         };
-        let monitoring =
-            Monitoring::of_server(&server, &state, &keys.monitoring, keys.metrics_port, node)
-                .map_err(io::Error::other)?;
+        let monitoring = Monitoring::of_server(
+            &server,
+            &state,
+            &settings.monitoring,
+            settings.metrics_port,
+            node,
+        )
+        .map_err(io::Error::other)?;
         let server = server.spawn();
         state.spawn_tasks(repository);
-        let unlist = CancellationToken::new();
-        let registering = tokio::spawn(state.registration.clone().keep(unlist.clone()));
+        let stop_registration = CancellationToken::new();
+        let registration_task =
+            tokio::spawn(state.registration.clone().run(stop_registration.clone()));
         let running = Running {
             _port: state.register_port(server.local_addr()),
             server,
             state,
-            unlist,
-            registering,
+            stop_registration,
+            registration_task,
             monitoring,
         };
-        running.warn_if_open();
+        running.warn_about_access_control();
         Ok(running)
     }
 }
 
 impl State {
+    /// Registers this server's port in the process-wide table of local servers, for as long as the result lives.
     fn register_port(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
@@ -174,19 +181,29 @@ impl State {
 
     fn spawn_tasks(self: &Arc<Self>, repository: Option<Arc<Repository>>) {
         if let Some(access) = &self.access {
-            tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));
+            tokio::spawn(access.clone().watch(ACL_POLL_INTERVAL, self.stop.clone()));
         }
         if let Some(repository) = repository {
-            tokio::spawn(repository.keep(self.clone()));
+            tokio::spawn(repository.run(self.clone()));
         }
         let state = self.clone();
-        tokio::spawn(async move { state.stop.run_until_cancelled(state.keep_house()).await });
+        tokio::spawn(async move {
+            state
+                .stop
+                .run_until_cancelled(state.expire_filters_periodically())
+                .await
+        });
         let state = self.clone();
-        tokio::spawn(async move { state.stop.run_until_cancelled(state.keep_log()).await });
+        tokio::spawn(async move {
+            state
+                .stop
+                .run_until_cancelled(state.log_stats_periodically())
+                .await
+        });
     }
 
     /// Removes unused filters regularly.
-    async fn keep_house(&self) {
+    async fn expire_filters_periodically(&self) {
         let expiry = Duration::from_millis(self.config.filter_expiry);
         let period = (expiry / 4).clamp(Duration::from_millis(25), Duration::from_secs(15));
         loop {
@@ -198,19 +215,19 @@ impl State {
         }
     }
 
-    async fn keep_log(&self) {
+    async fn log_stats_periodically(&self) {
         loop {
-            tokio::time::sleep(LOG).await;
+            tokio::time::sleep(STATS_LOG_INTERVAL).await;
             let list = self.registry.lock().list();
-            for (filter, users) in list {
-                filter.log_news(users, Instant::now());
+            for (filter, uploaders) in list {
+                filter.log_stats_if_changed(uploaders, Instant::now());
             }
         }
     }
 }
 
 impl Running {
-    /// The address on which it listens.
+    /// The address on which the server listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.server.local_addr()
     }
@@ -243,19 +260,19 @@ impl Running {
     /// Unregisters from the broker, continues for `drain` or until all clients have disconnected, gives open requests
     /// time to end, and closes all connections. Returns how many connections were closed with open requests.
     pub async fn stop(self, drain: Duration) -> usize {
-        self.unlist.cancel();
-        let _ = self.registering.await;
+        self.stop_registration.cancel();
+        let _ = self.registration_task.await;
         let deadline = tokio::time::Instant::now() + drain;
         while self.server.connection_count() > 0 && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(20).min(drain)).await;
         }
         self.state.stop.cancel();
-        let cut_off = self.server.shutdown(FINISH).await;
+        let cut_off = self.server.shutdown(SHUTDOWN_TIMEOUT).await;
         self.state.client.close_all();
         cut_off
     }
 
-    fn warn_if_open(&self) {
+    fn warn_about_access_control(&self) {
         let addr = self.local_addr();
         if self.state.access.is_none() && !addr.ip().is_loopback() {
             tracing::warn!(

@@ -1,4 +1,5 @@
-//! What the requests and tasks of a filter server share.
+//! The state shared by the request handlers and background tasks of a filter server. In *repository mode*, the server
+//! fetches filter modules over HTTP by class name, instead of accepting uploads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,13 +12,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::active_filter::Key;
+use crate::active_filter::FilterKey;
 use crate::batch::BatchRunner;
 use crate::compiler::Compiler;
 use crate::config::FiltersrvConfig;
 use crate::filter_registry::FilterRegistry;
-use crate::flow::Flow;
-use crate::loaded::Loaded;
+use crate::flow::FlowControl;
+use crate::loaded::LoadedFilters;
 use crate::registration::Registration;
 
 /// The state of a filter server.
@@ -26,26 +27,28 @@ pub(crate) struct State {
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) engine: Engine,
     pub(crate) compiler: Compiler,
+    /// The filters that consumers have uploaded or named.
     pub(crate) registry: Mutex<FilterRegistry>,
-    pub(crate) deployed: Loaded,
+    /// The filters that an operator has deployed and the broker has loaded.
+    pub(crate) deployed: LoadedFilters,
     /// Wakes pulls that wait for an upload.
     pub(crate) uploaded: Notify,
     /// Limits the bytes of all unfinished uploads.
-    pub(crate) uploads: Arc<Semaphore>,
+    pub(crate) upload_permits: Arc<Semaphore>,
     pub(crate) batches: BatchRunner,
-    pub(crate) flow: Arc<Flow>,
+    pub(crate) flow: Arc<FlowControl>,
     /// Sends pulls to the broker.
     pub(crate) client: Client,
     pub(crate) registration: Arc<Registration>,
     /// In repository mode: wakes the fetching task when a new name was registered.
-    pub(crate) class_wanted: Notify,
+    pub(crate) class_registered: Notify,
     /// Cancelled when open pulls must end.
     pub(crate) stop: CancellationToken,
 }
 
 impl State {
     /// In repository mode: whether a group waits for its filter.
-    pub(crate) fn lacks_filter(&self, key: &Key) -> bool {
+    pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.registry.lock().lacks_filter(key)
     }
 
@@ -60,7 +63,7 @@ impl State {
             broker_name: self.registration.broker().map(|broker| broker.name),
             filters: list
                 .iter()
-                .map(|(filter, users)| filter.figures(*users, now))
+                .map(|(filter, uploaders)| filter.stats(*uploaders, now))
                 .collect(),
             instance_memory: number(self.engine.instance_memory()),
             instances: number(self.engine.instances()),

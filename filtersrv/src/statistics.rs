@@ -1,22 +1,23 @@
-//! Statistics of a filter. They are updated once for each batch, and shown on request and in the log.
+//! The statistics of one message filter: how many messages it has kept, dropped or failed on, and its time per message.
+//! They are updated once for each batch, and reported on request and in the log.
 
 use hdrhistogram::Histogram;
 
 /// The decisions of a batch.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct BatchCounts {
     pub(crate) matched: u64,
     pub(crate) dropped: u64,
     pub(crate) failed: u64,
     /// The number of consecutive failures at the end of the batch.
-    pub(crate) failed_at_end: u64,
+    pub(crate) trailing_failures: u64,
     /// The last error.
     pub(crate) error: Option<String>,
     /// Time for each message, ns.
     pub(crate) nanos: Vec<u64>,
 }
 
-impl Counts {
+impl BatchCounts {
     /// The number of decided messages.
     pub(crate) fn received(&self) -> u64 {
         self.matched + self.dropped + self.failed
@@ -34,7 +35,7 @@ pub(crate) struct Statistics {
     /// Times in ns with one significant digit. `None` only if the constants for its range were wrong.
     times: Option<Histogram<u32>>,
     /// The number of received messages when they were last logged.
-    logged: u64,
+    received_at_last_log: u64,
 }
 
 impl Default for Statistics {
@@ -46,21 +47,21 @@ impl Default for Statistics {
             failures_in_a_row: 0,
             last_error: None,
             times: Histogram::new_with_bounds(1, 10_000_000_000, 1).ok(),
-            logged: 0,
+            received_at_last_log: 0,
         }
     }
 }
 
 impl Statistics {
     /// Adds the statistics of a batch.
-    pub(crate) fn add(&mut self, counts: Counts) {
+    pub(crate) fn add(&mut self, counts: BatchCounts) {
         self.matched += counts.matched;
         self.dropped += counts.dropped;
         self.failed += counts.failed;
         if counts.matched + counts.dropped > 0 {
             self.failures_in_a_row = 0;
         }
-        self.failures_in_a_row += counts.failed_at_end;
+        self.failures_in_a_row += counts.trailing_failures;
         if counts.error.is_some() {
             self.last_error = counts.error;
         }
@@ -84,9 +85,9 @@ impl Statistics {
     }
 
     /// Whether messages were received since the last call.
-    pub(crate) fn take_news(&mut self) -> bool {
+    pub(crate) fn take_changed(&mut self) -> bool {
         let received = self.received();
-        std::mem::replace(&mut self.logged, received) != received
+        std::mem::replace(&mut self.received_at_last_log, received) != received
     }
 }
 
@@ -97,21 +98,21 @@ mod tests {
     #[test]
     fn sums_quantiles_and_failures_in_a_row() {
         let mut sums = Statistics::default();
-        let failing = || Counts {
+        let failing = || BatchCounts {
             failed: 2,
-            failed_at_end: 2,
+            trailing_failures: 2,
             error: Some("why".into()),
-            ..Counts::default()
+            ..BatchCounts::default()
         };
         sums.add(failing());
         sums.add(failing());
         assert_eq!(sums.failures_in_a_row, 4);
         let nanos = (1..=100).map(|n| n * 1000).collect();
-        sums.add(Counts {
+        sums.add(BatchCounts {
             matched: 60,
             dropped: 40,
             nanos,
-            ..Counts::default()
+            ..BatchCounts::default()
         });
         assert_eq!((sums.failures_in_a_row, sums.received()), (0, 104));
         assert_eq!(sums.last_error.as_deref(), Some("why"));
@@ -125,7 +126,7 @@ mod tests {
             "{}",
             sums.quantile(0.99)
         );
-        assert!(sums.take_news());
-        assert!(!sums.take_news());
+        assert!(sums.take_changed());
+        assert!(!sums.take_changed());
     }
 }

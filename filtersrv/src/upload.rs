@@ -1,4 +1,6 @@
-//! Uploads of filters (302). In repository mode a consumer only names its filter.
+//! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its WebAssembly filter to the filter server:
+//! validates, compiles and installs the module. In repository mode, the consumer only names a module, which the server
+//! fetches over HTTP.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,26 +14,26 @@ use minimq_protocol::header::RegisterMessageFilterClassRequest;
 use minimq_remoting::{Answers, Connection, Responder};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::active_filter::Key;
-use crate::compiler::Flight;
-use crate::filter_registry::UploadHead;
-use crate::repository::want_class;
+use crate::active_filter::FilterKey;
+use crate::compiler::Compilation;
+use crate::filter_registry::UploadInfo;
+use crate::repository::register_class;
 use crate::state::State;
 
 /// Limit of a remark in characters.
-const REMARK: usize = 500;
+const MAX_REMARK_CHARS: usize = 500;
 /// Limit of a class name, topic or group in bytes.
-const NAME: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 /// Bodies up to this size are hashed on the connection's task.
-const SMALL_BODY: usize = 64 * 1024;
+const MAX_INLINE_HASH_BYTES: usize = 64 * 1024;
 /// The number of bytes for which an upload takes one permit.
 const PERMIT_BYTES: usize = 1024;
 /// The number of permits for all uploads together.
-pub(crate) const PERMITS: usize = 128 * 1024;
+pub(crate) const TOTAL_PERMITS: usize = 128 * 1024;
 
-/// An upload.
+/// An accepted upload that is not installed yet.
 struct Upload {
-    key: Key,
+    key: FilterKey,
     class_name: Arc<str>,
     crc: i32,
     body: Bytes,
@@ -39,7 +41,7 @@ struct Upload {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Handles code 302.
+/// Validates an upload request, and spawns the task that compiles and answers it.
 pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answers<'_>) {
     let id = command.id();
     if !state.config.allow_filter_uploads {
@@ -57,17 +59,17 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
         ("className", header.class_name),
     ];
     for (field, name) in names {
-        if name.trim().is_empty() || name.len() > NAME {
-            let remark = format!("{field} must have 1 to {NAME} bytes");
+        if name.trim().is_empty() || name.len() > MAX_NAME_BYTES {
+            let remark = format!("{field} must have 1 to {MAX_NAME_BYTES} bytes");
             return answers.refuse(id, response::SYSTEM_ERROR, &remark);
         }
     }
-    let key = Key {
+    let key = FilterKey {
         topic: header.topic.into(),
         group: header.consumer_group.into(),
     };
     if !state.config.client_upload_filter_class_enable {
-        return match want_class(state, &key, header.class_name) {
+        return match register_class(state, &key, header.class_name) {
             Ok(()) => answers.answer(id, Command::response(id, response::SUCCESS)),
             Err(remark) => answers.refuse(id, response::SYSTEM_ERROR, &remark),
         };
@@ -75,8 +77,12 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
     if let Err(remark) = check_body(&header, &command.body) {
         return answers.refuse(id, response::SYSTEM_ERROR, &remark);
     }
-    let weight = command.body.len().div_ceil(PERMIT_BYTES).clamp(1, PERMITS) as u32;
-    let Ok(permit) = state.uploads.clone().try_acquire_many_owned(weight) else {
+    let weight = command
+        .body
+        .len()
+        .div_ceil(PERMIT_BYTES)
+        .clamp(1, TOTAL_PERMITS) as u32;
+    let Ok(permit) = state.upload_permits.clone().try_acquire_many_owned(weight) else {
         let remark = "[OVERLOAD]system busy: too many bytes of modules wait to be compiled; upload again later";
         return answers.refuse(id, response::SYSTEM_BUSY, remark);
     };
@@ -91,7 +97,7 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
     };
     let responder = answers.later(id);
     let state = state.clone();
-    tokio::spawn(async move { take(&state, upload, responder).await });
+    tokio::spawn(async move { process_upload(&state, upload, responder).await });
 }
 
 fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Result<(), String> {
@@ -111,9 +117,9 @@ fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Re
     Ok(())
 }
 
-async fn take(state: &State, upload: Upload, responder: Responder) {
+async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     let hash = hash_of(&upload.body).await;
-    let head = UploadHead {
+    let info = UploadInfo {
         key: upload.key.clone(),
         class_name: upload.class_name.clone(),
         crc: upload.crc,
@@ -124,19 +130,24 @@ async fn take(state: &State, upload: Upload, responder: Responder) {
         let mut registry = state.registry.lock();
         // Checked under the lock. When a connection closes, it is first marked as closed and then removed from the
         // registry, so its upload cannot remain there.
-        !upload.connection.is_closed() && registry.repeat(&head, Instant::now())
+        !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if known {
         state.uploaded.notify_waiters();
-        return done(responder);
+        return respond_success(responder);
     }
-    let mut flight = match state.compiler.compile(hash, upload.body.clone()) {
-        Ok(flight) => flight,
+    let mut compilation = match state.compiler.compile(hash, upload.body.clone()) {
+        Ok(compilation) => compilation,
         Err(busy) => return responder.refuse(response::SYSTEM_BUSY, &busy.to_string()),
     };
     let wait = Duration::from_millis(state.config.filter_compile_wait);
-    match tokio::time::timeout(wait, land(state, &upload, head.clone(), &mut flight)).await {
-        Ok(Ok(())) => done(responder),
+    match tokio::time::timeout(
+        wait,
+        install_when_compiled(state, &upload, info.clone(), &mut compilation),
+    )
+    .await
+    {
+        Ok(Ok(())) => respond_success(responder),
         Ok(Err(remark)) => responder.refuse(response::SYSTEM_ERROR, &remark),
         Err(_) => {
             let remark = format!(
@@ -144,12 +155,12 @@ async fn take(state: &State, upload: Upload, responder: Responder) {
             );
             responder.refuse(response::SYSTEM_ERROR, &remark);
             // The filter is still put in use when it is compiled.
-            let _ = land(state, &upload, head, &mut flight).await;
+            let _ = install_when_compiled(state, &upload, info, &mut compilation).await;
         }
     }
 }
 
-fn done(responder: Responder) {
+fn respond_success(responder: Responder) {
     responder.respond_head(
         response::SUCCESS,
         None,
@@ -159,7 +170,7 @@ fn done(responder: Responder) {
 }
 
 pub(crate) async fn hash_of(body: &Bytes) -> FilterHash {
-    if body.len() <= SMALL_BODY {
+    if body.len() <= MAX_INLINE_HASH_BYTES {
         return FilterHash::of(body);
     }
     let shared = body.clone();
@@ -169,39 +180,39 @@ pub(crate) async fn hash_of(body: &Bytes) -> FilterHash {
     }
 }
 
-/// Waits until the upload is compiled and puts the filter in use. The error is the remark.
-async fn land(
+/// Waits until the upload is compiled, and installs the filter. The error is the text for the consumer.
+async fn install_when_compiled(
     state: &State,
     upload: &Upload,
-    mut head: UploadHead,
-    flight: &mut Flight,
+    mut info: UploadInfo,
+    compilation: &mut Compilation,
 ) -> Result<(), String> {
-    let compiled = flight.land().await;
+    let compiled = compilation.wait().await;
     let (key, class_name) = (&upload.key, &upload.class_name);
     let now = Instant::now();
     let mut registry = state.registry.lock();
     let installed = match &compiled {
         Ok(filter) => {
             if upload.connection.is_closed() {
-                head.connection = None;
+                info.connection = None;
             }
             registry
-                .install(&head, filter, now)
+                .install(&info, filter, now)
                 .map_err(|error| error.to_string())
         }
         Err(error) => Err(error.to_string()),
     };
     if let Err(reason) = installed {
-        registry.refused(key, reason.clone(), now);
+        registry.record_refusal(key, reason.clone(), now);
         drop(registry);
         tracing::warn!(%key, %class_name, reason, "upload refused");
         let remark = format!("registerFilterClass error: {reason}, {key} ClassName: {class_name}");
-        return Err(remark.chars().take(REMARK).collect());
+        return Err(remark.chars().take(MAX_REMARK_CHARS).collect());
     }
-    let hashes = registry.differing(key, now);
+    let hashes = registry.recent_hashes(key, now);
     drop(registry);
     state.uploaded.notify_waiters();
-    tracing::info!(%key, %class_name, hash = %head.hash, bytes = upload.body.len(), "filter in use");
+    tracing::info!(%key, %class_name, hash = %info.hash, bytes = upload.body.len(), "filter in use");
     if hashes.len() > 1 {
         tracing::warn!(%key, ?hashes, "members of the group use different filters: in clustering a message that one of them drops is lost to all");
     }

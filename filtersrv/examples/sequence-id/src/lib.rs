@@ -1,5 +1,5 @@
-//! Keeps every third message above ten, by the property `SequenceId`. A message without it is dropped;
-//! one whose `SequenceId` is no number is an error, which the server's policy decides about.
+//! An example filter that keeps messages whose property `SequenceId` is a multiple of 3 above 10. A message without
+//! that property is dropped. A non-numeric value is an error, which the filter server handles by its error policy.
 
 use minimq_filter_sdk::{Error, Message, filter};
 
@@ -19,8 +19,9 @@ mod tests {
     #[test]
     fn keeps_twelve_fifteen_and_so_on() {
         let message = |n: &str| Message::new("T").with_property("SequenceId", n);
-        let kept: Vec<u32> =
-            (0..100).filter(|n| every_third_above_ten(&message(&n.to_string())) == Ok(true)).collect();
+        let kept: Vec<u32> = (0..100)
+            .filter(|n| every_third_above_ten(&message(&n.to_string())) == Ok(true))
+            .collect();
         assert_eq!(kept, (12..100).step_by(3).collect::<Vec<_>>());
         assert_eq!(every_third_above_ten(&Message::new("T")), Ok(false));
         assert_eq!(every_third_above_ten(&message("x")), Err(Error::NotANumber));
