@@ -1,4 +1,5 @@
-//! What every handler works with: who calls, how long it waits, and requests to brokers in its name.
+//! `Call`: the context of one gRPC call to the proxy. It has the client's identity and deadline, sends requests to
+//! brokers on the client's behalf, and looks up topic routes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use minimq_remoting::CallError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::calls::context::Context;
-use crate::calls::link::Link;
+use crate::calls::link::ConnectionContext;
 use crate::sessions::member::Identity;
 use crate::sessions::place::{ClientBinding, Place};
 use crate::sessions::session::Session;
@@ -21,7 +22,7 @@ use crate::wire::headers::{Headers, credential, timeout_of};
 use crate::wire::responses::Responses;
 use crate::wire::status::{Refusal, Result, code, succeeded};
 
-const LONGEST_CLIENT_ID: usize = 255;
+const MAX_CLIENT_ID_BYTES: usize = 255;
 
 /// One call of a client.
 #[derive(Clone)]
@@ -30,23 +31,23 @@ pub(crate) struct Call {
     pub(crate) session: Arc<Session>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
-    /// `None` in the requests that watch the place, which must not keep it.
-    pub(crate) place: Option<Arc<Place>>,
+    /// The client's slot on its connection. `None` in background requests, which must not keep the slot alive.
+    pub(crate) slot: Option<Arc<Place>>,
     /// The value of `x-mq-namespace`.
     pub(crate) namespace: String,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
-    pub(crate) signed: Option<(String, String)>,
+    pub(crate) date_and_signature: Option<(String, String)>,
 }
 
 impl Call {
-    pub(crate) fn new(link: &Link, headers: &Headers) -> Result<Self> {
+    pub(crate) fn new(connection: &ConnectionContext, headers: &Headers) -> Result<Self> {
         let id = headers.client_id.text();
-        if !(1..=LONGEST_CLIENT_ID).contains(&id.len()) || id.contains(char::is_control) {
-            let why = format!(
-                "the header x-mq-client-id must have 1 to {LONGEST_CLIENT_ID} printable bytes"
+        if !(1..=MAX_CLIENT_ID_BYTES).contains(&id.len()) || id.contains(char::is_control) {
+            let reason = format!(
+                "the header x-mq-client-id must have 1 to {MAX_CLIENT_ID_BYTES} printable bytes"
             );
-            return Err(Refusal::new(code::CLIENT_ID_REQUIRED, why));
+            return Err(Refusal::new(code::CLIENT_ID_REQUIRED, reason));
         }
         let credential = credential(headers.authorization.text());
         let identity = Identity {
@@ -54,19 +55,20 @@ impl Call {
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
         let time = timeout_of(headers.timeout.text())
-            .map_or(link.context.timings.longest_call, |time| {
-                time.min(link.context.timings.longest_call)
+            .map_or(connection.context.timings.longest_call, |time| {
+                time.min(connection.context.timings.longest_call)
             });
-        let ClientBinding { session, place } = link.places.bind(identity, headers)?;
+        let ClientBinding { session, place } = connection.slots.bind(identity, headers)?;
         Ok(Self {
-            context: link.context.clone(),
+            context: connection.context.clone(),
             session,
-            deadline: Instant::now() + (time - link.context.timings.deadline_margin.min(time / 10)),
-            responses: link.responses.clone(),
-            place: Some(place),
+            deadline: Instant::now()
+                + (time - connection.context.timings.deadline_margin.min(time / 10)),
+            responses: connection.responses.clone(),
+            slot: Some(place),
             namespace: headers.namespace.text().to_owned(),
-            peer: link.peer_text.clone(),
-            signed: credential
+            peer: connection.peer_text.clone(),
+            date_and_signature: credential
                 .map(|(_, signature)| (headers.date_time.text().to_owned(), signature.to_owned())),
         })
     }
@@ -79,9 +81,9 @@ impl Call {
         }
     }
 
-    pub(crate) fn without_place(&self) -> Self {
+    pub(crate) fn without_slot(&self) -> Self {
         Self {
-            place: None,
+            slot: None,
             ..self.clone()
         }
     }
@@ -90,14 +92,18 @@ impl Call {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Adds who asks. Without these fields a broker would authorize the request by the proxy's address.
+    /// Adds the client's address and credentials. Without these fields a broker would authorize the request by the
+    /// proxy's address.
     pub(crate) fn with_caller(&self, request: Command) -> Command {
         let member = &self.session.member;
         let mut request = request.with_header(&SdkCaller {
             peer: &self.peer,
             access_key: member.identity.access_key.as_deref(),
-            date: self.signed.as_ref().map(|(date, _)| &**date),
-            signature: self.signed.as_ref().map(|(_, signature)| &**signature),
+            date: self.date_and_signature.as_ref().map(|(date, _)| &**date),
+            signature: self
+                .date_and_signature
+                .as_ref()
+                .map(|(_, signature)| &**signature),
         });
         if matches!(
             request.code,
@@ -116,13 +122,14 @@ impl Call {
         request
     }
 
-    /// Asks the broker at an address once. This is no `async fn`, whose future would keep room for several copies of the request.
-    pub(crate) fn ask(
+    /// Sends one request to a broker, without retries. Not an `async fn`, whose future would reserve space for several
+    /// copies of the request.
+    pub(crate) fn call_broker(
         &self,
         address: &Arc<str>,
         request: Command,
     ) -> impl Future<Output = Result<Command>> {
-        // An account without any right may ask for a description of nothing.
+        // A describe request without a topic needs no right, so its success must not admit the client.
         let needs_right =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
         let room = self.context.connector.check_room_for(request.body.len());
@@ -132,7 +139,7 @@ impl Call {
                 .await
                 .map_err(Refusal::from)
                 .and_then(|answer| succeeded(*answer));
-            self.note_result(address, needs_right, &result);
+            self.record_result(address, needs_right, &result);
             result
         }
     }
@@ -156,14 +163,15 @@ impl Call {
         }
     }
 
-    /// Notes what a broker's answer says about the client's rights, and about that broker.
-    fn note_result(&self, address: &Arc<str>, needs_right: bool, result: &Result<Command>) {
-        if let Some(place) = &self.place {
+    /// Records whether the broker has accepted the client's credentials, and marks the broker as suspect after a
+    /// transient failure.
+    fn record_result(&self, address: &Arc<str>, needs_right: bool, result: &Result<Command>) {
+        if let Some(slot) = &self.slot {
             match result {
-                Err(refusal) if refusal.code == code::UNAUTHORIZED => place.note_refusal(),
+                Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.note_refusal(),
                 Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
                 _ => {
-                    place.note_known_at(address);
+                    slot.note_known_at(address);
                     if needs_right {
                         self.admit();
                     }
@@ -178,7 +186,8 @@ impl Call {
         }
     }
 
-    /// Sends a request without an answer, if the broker is connected. Otherwise it takes back what was not passed on.
+    /// Sends a one-way request if the broker is connected. If it is not, the broker itself takes back the messages that
+    /// did not reach the client.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));
@@ -186,7 +195,7 @@ impl Call {
     }
 
     /// Asks the master of one of a topic's brokers, and waits for a new master if necessary.
-    pub(crate) async fn ask_master(
+    pub(crate) async fn call_master(
         &self,
         topic: &str,
         broker: &str,
@@ -198,12 +207,12 @@ impl Call {
         }
         loop {
             let Some(broker) = route.broker(broker) else {
-                let why =
+                let reason =
                     format!("the name servers know no broker {broker:.127} with topic {topic}");
-                return Err(Refusal::new(code::TOPIC_NOT_FOUND, why));
+                return Err(Refusal::new(code::TOPIC_NOT_FOUND, reason));
             };
             let refusal = match broker.master() {
-                Ok(address) => match self.ask(address, request.clone()).await {
+                Ok(address) => match self.call_broker(address, request.clone()).await {
                     Ok(answer) => return Ok(answer),
                     Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => return Err(refusal),
                     Err(refusal) => refusal,
@@ -227,7 +236,8 @@ impl Call {
             .await
     }
 
-    /// The present route, if it differs from this one. Silent name servers take only a part of the client's time.
+    /// Fetches the route, and returns it if it differs from `used`. Waits for at most half of the call's remaining
+    /// time.
     pub(crate) async fn changed_route(&self, topic: &str, used: &Route) -> Option<Arc<Route>> {
         let call = self.with_timeout(self.time_left().min(self.context.timings.route_refresh) / 2);
         let route = Box::pin(call.fetch_route(topic, Duration::ZERO))
@@ -236,8 +246,8 @@ impl Call {
         (*route != *used).then_some(route)
     }
 
-    async fn fetch_route(&self, topic: &str, oldest: Duration) -> Result<Arc<Route>> {
-        let fetched = timeout_at(self.deadline, self.context.routes.fetch(topic, oldest)).await;
+    async fn fetch_route(&self, topic: &str, max_age: Duration) -> Result<Arc<Route>> {
+        let fetched = timeout_at(self.deadline, self.context.routes.fetch(topic, max_age)).await;
         fetched.unwrap_or_else(|_| {
             Err(Refusal::transient(
                 "no name server has answered the proxy in time",
@@ -245,7 +255,8 @@ impl Call {
         })
     }
 
-    /// The route for the next attempt. Returns the refusal if that would be in vain, or too late.
+    /// Waits for the retry backoff, and returns a fresh route for the next attempt. Returns `refusal` instead if it is
+    /// permanent, time is short, or the proxy is stopping.
     pub(crate) async fn retry_route(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
         if refusal.is_transient()
             && self.time_left() > 2 * self.context.timings.retry_pause

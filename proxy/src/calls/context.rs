@@ -1,4 +1,5 @@
-//! What all calls of a proxy share.
+//! The proxy-wide state that all gRPC call handlers share: configuration, memory accounting, topic routes and client
+//! sessions.
 
 use std::sync::Arc;
 
@@ -24,9 +25,9 @@ pub(crate) struct Context {
     pub(super) body_limit: BodyLimit,
     pub(crate) sessions: Arc<Sessions>,
     pub(super) refused_starts: RefusedStarts,
-    /// The permits of `grpcMaxWaitingReceives`.
-    pub(crate) receives: Arc<Semaphore>,
-    /// The second stage of a stop: the port is closed, and calls that wait end.
+    /// Limits the `ReceiveMessage` calls that wait for messages (`grpcMaxWaitingReceives`).
+    pub(crate) receive_permits: Arc<Semaphore>,
+    /// Cancelled at shutdown, after the drain period: the port closes, and waiting calls end.
     pub(crate) stopping: CancellationToken,
 }
 
@@ -37,24 +38,24 @@ impl Context {
         routes: Arc<Routes>,
         connector: Arc<Connector>,
     ) -> Arc<Self> {
-        let keys = config.to_arc();
+        let settings = config.to_arc();
         let stopping = CancellationToken::new();
         let sessions = Sessions::new(
             connector.clone(),
-            keys.grpc.max_connections,
+            settings.grpc.max_connections,
             stopping.clone(),
         );
         Arc::new(Self {
             timings,
-            memory: Memory::new(keys.grpc.max_pending_bytes.0),
+            memory: Memory::new(settings.grpc.max_pending_bytes.0),
             routes,
             connector,
             body_limit: BodyLimit::new(config),
             sessions: Arc::new(sessions),
             refused_starts: RefusedStarts::new(timings.start_refusal),
-            receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
+            receive_permits: Arc::new(Semaphore::new(settings.grpc.max_waiting)),
             stopping,
-            config: keys,
+            config: settings,
         })
     }
 }

@@ -1,4 +1,5 @@
-//! QueryRoute and QueryAssignment. Every queue gets the address by which the client has come, so port mappings need no setting.
+//! The proxy's handlers of the gRPC calls `QueryRoute` and `QueryAssignment`. Every queue in a response has the
+//! endpoints that the client itself has sent, so the proxy works behind port mappings without configuration.
 
 use crate::calls::call::Call;
 use crate::calls::membership::filter_of;
@@ -10,30 +11,32 @@ use crate::wire::{
 };
 
 /// The proxy chooses the queues, so a client needs to know only a few of each broker.
-const MOST_LISTED: i32 = 1024;
-const MOST_ADDRESSES: usize = 64;
-const LONGEST_NAME: usize = 255;
+const MAX_LISTED_QUEUES: i32 = 1024;
+const MAX_ADDRESSES: usize = 64;
+const MAX_NAME_BYTES: usize = 255;
 
-/// The parts of a request that each queue of the response repeats.
-fn check(topic: &Option<Resource>, endpoints: &Option<Endpoints>) -> Result<()> {
+/// Limits the request fields that the response repeats for every queue.
+fn check_echoed_fields(topic: &Option<Resource>, endpoints: &Option<Endpoints>) -> Result<()> {
     let addresses = endpoints
         .as_ref()
         .map_or(&[][..], |endpoints| &endpoints.addresses);
-    if !(1..=MOST_ADDRESSES).contains(&addresses.len())
-        || addresses.iter().any(|one| one.host.len() > LONGEST_NAME)
+    if !(1..=MAX_ADDRESSES).contains(&addresses.len())
+        || addresses
+            .iter()
+            .any(|address| address.host.len() > MAX_NAME_BYTES)
     {
-        let why = format!(
-            "the request must name 1 to {MOST_ADDRESSES} addresses by which the client reaches the proxy"
+        let reason = format!(
+            "the request must name 1 to {MAX_ADDRESSES} addresses by which the client reaches the proxy"
         );
-        return Err(Refusal::new(code::ILLEGAL_ACCESS_POINT, why));
+        return Err(Refusal::new(code::ILLEGAL_ACCESS_POINT, reason));
     }
     if topic
         .as_ref()
-        .is_some_and(|topic| topic.namespace.len() > LONGEST_NAME)
+        .is_some_and(|topic| topic.namespace.len() > MAX_NAME_BYTES)
     {
         Err(Refusal::new(
             code::ILLEGAL_TOPIC,
-            format!("a namespace has at most {LONGEST_NAME} bytes"),
+            format!("a namespace has at most {MAX_NAME_BYTES} bytes"),
         ))
     } else {
         Ok(())
@@ -61,18 +64,19 @@ fn queue(
     }
 }
 
-/// An SDK keeps its answer for up to 30 s and refuses calls by it, so that answer must not be old already.
-async fn refresh(call: &Call, topic: &str) {
-    if let Some(known) = call.context.routes.known(topic) {
-        call.changed_route(topic, &known).await;
+/// Refreshes the cached route. An SDK caches the response for up to 30 s and rejects calls based on it, so it must not
+/// be stale already.
+async fn refresh_route(call: &Call, topic: &str) {
+    if let Some(cached) = call.context.routes.known(topic) {
+        call.changed_route(topic, &cached).await;
     }
 }
 
 pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<QueryRouteResponse> {
     let topic = &*call.topic(&request.topic)?;
-    check(&request.topic, &request.endpoints)?;
-    refresh(call, topic).await;
-    let (route, description) = call.describe_again(topic).await?;
+    check_echoed_fields(&request.topic, &request.endpoints)?;
+    refresh_route(call, topic).await;
+    let (route, description) = call.refresh_description(topic).await?;
     call.context
         .refused_starts
         .check(&call.session.member.identity, &request.topic)?;
@@ -84,7 +88,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
         let count = broker
             .read_queues
             .max(broker.write_queues)
-            .clamp(1, MOST_LISTED);
+            .clamp(1, MAX_LISTED_QUEUES);
         (0..count).map(|id| MessageQueue {
             accept_message_types: types.clone(),
             ..queue(&request.topic, &request.endpoints, broker, id)
@@ -96,15 +100,16 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     })
 }
 
-/// One entry for each broker, also for a group with order: a broker holds back only the message group that is in flight.
+/// Assigns one entry for each readable broker, with queue id -1 (any queue). This also suits a FIFO group, because the
+/// broker itself holds back each message group that has a message in flight.
 pub(crate) async fn assignment(
     call: &Call,
     request: QueryAssignmentRequest,
 ) -> Result<QueryAssignmentResponse> {
     let topic = &*call.topic(&request.topic)?;
     let group = &*call.group(&request.group)?;
-    check(&request.topic, &request.endpoints)?;
-    refresh(call, topic).await;
+    check_echoed_fields(&request.topic, &request.endpoints)?;
+    refresh_route(call, topic).await;
     let (route, _) = call
         .describe(topic, Some((group, filter_of(&None))))
         .await?;
@@ -115,7 +120,7 @@ pub(crate) async fn assignment(
         })
         .collect();
     if assignments.is_empty() {
-        Err(unreadable(topic))
+        Err(no_readable_queue(topic))
     } else {
         Ok(QueryAssignmentResponse {
             status: ok(),
@@ -124,7 +129,7 @@ pub(crate) async fn assignment(
     }
 }
 
-pub(crate) fn unreadable(topic: &str) -> Refusal {
+pub(crate) fn no_readable_queue(topic: &str) -> Refusal {
     Refusal::new(
         code::FORBIDDEN,
         format!("topic {topic} has no readable queue: see `mqadmin topic describe {topic}`"),

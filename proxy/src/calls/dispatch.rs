@@ -1,11 +1,12 @@
-//! Reads the request of a call, and passes it to the handler of its method.
+//! Reads the request message of a gRPC call to the proxy, within limits of size and time, and passes it to the handler
+//! of its method.
 
 use std::sync::Arc;
 
 use hyper::body::Incoming;
 
 use crate::calls::call::Call;
-use crate::calls::link::Link;
+use crate::calls::link::ConnectionContext;
 use crate::calls::{discovery, membership, receive, send, settle, telemetry};
 use crate::wire::compression::Encoding;
 use crate::wire::headers::Headers;
@@ -13,10 +14,10 @@ use crate::wire::requests::{Requests, damaged, decode};
 use crate::wire::responses::Frames;
 use crate::wire::status::{Refusal, Result, code, code_of};
 
-/// What a send may have beside the largest body.
+/// The bytes that a `SendMessage` request may have in addition to the maximum body size.
 const SEND_OVERHEAD: usize = 1 << 20;
-/// The size of every other request.
-const LARGEST_REQUEST: usize = 256 << 10;
+/// The size limit of every other request.
+const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// The calls that the proxy serves.
 pub const METHODS: [&str; 13] = [
@@ -35,25 +36,25 @@ pub const METHODS: [&str; 13] = [
     "Telemetry",
 ];
 
-/// The code of the result, and the response.
-pub(crate) async fn answer(
-    link: &Arc<Link>,
+/// Runs one call. Returns its RocketMQ status code, for metrics, and the response.
+pub(crate) async fn handle_call(
+    connection: &Arc<ConnectionContext>,
     method: &str,
     headers: &Headers,
     body: Incoming,
     encoding: Encoding,
 ) -> Result<(i32, Frames)> {
-    let Link {
+    let ConnectionContext {
         context, responses, ..
-    } = &**link;
+    } = &**connection;
     if method == "Telemetry" {
-        let commands = Requests::new(body, LARGEST_REQUEST, encoding);
-        return Ok((code::OK, telemetry::open(link, headers, commands)?));
+        let commands = Requests::new(body, MAX_REQUEST_BYTES, encoding);
+        return Ok((code::OK, telemetry::open(connection, headers, commands)?));
     }
-    let call = Call::new(link, headers);
+    let call = Call::new(connection, headers);
     let limit = || match method {
         "SendMessage" => context.body_limit.get() + SEND_OVERHEAD,
-        _ => LARGEST_REQUEST,
+        _ => MAX_REQUEST_BYTES,
     };
     let time = context.timings.request_read;
     let mut requests = Requests::new(body, limit(), encoding);
@@ -67,23 +68,24 @@ pub(crate) async fn answer(
         requests.only(&context.memory).await
     });
     let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
-    let (bytes, mut pending) = read.await.map_err(too_slow)??;
+    let (bytes, mut charge) = read.await.map_err(too_slow)??;
     let call = call?;
-    // Each call would be as large as the largest handler. So all are boxed but the acknowledgement, which is small.
+    // This future would be as large as the largest handler's. So all handlers are boxed except the small one for
+    // acknowledgements.
     let frames = match method {
-        "SendMessage" => responses.one(&Box::pin(send::send(&call, bytes, &mut pending)).await?),
+        "SendMessage" => responses.one(&Box::pin(send::send(&call, bytes, &mut charge)).await?),
         "AckMessage" => {
-            let response = settle::acknowledge(&call, decode(bytes)?, &mut pending).await?;
+            let response = settle::acknowledge(&call, decode(bytes)?, &mut charge).await?;
             return Ok((code_of(&response.status), responses.one_if_room(&response)?));
         }
         "ChangeInvisibleDuration" => {
             call.responses.check_room_for(bytes.len())?;
-            let response = Box::pin(settle::change(&call, decode(bytes)?)).await;
+            let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
             return Ok((code_of(&response.status), responses.one(&response)));
         }
-        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, pending)).await?,
+        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, charge)).await?,
         "ForwardMessageToDeadLetterQueue" => {
-            responses.one(&Box::pin(settle::forward(&call, decode(bytes)?)).await?)
+            responses.one(&Box::pin(settle::forward_to_dead_letters(&call, decode(bytes)?)).await?)
         }
         "EndTransaction" => {
             responses.one(&Box::pin(send::end_transaction(&call, decode(bytes)?)).await?)
@@ -99,7 +101,7 @@ pub(crate) async fn answer(
             responses.one(&Box::pin(membership::heartbeat(&call, decode(bytes)?)).await?)
         }
         "NotifyClientTermination" => {
-            responses.one(&Box::pin(membership::leave(&call, decode(bytes)?)).await?)
+            responses.one(&Box::pin(membership::terminate(&call, decode(bytes)?)).await?)
         }
         _ => {
             return Err(Refusal::new(

@@ -1,4 +1,4 @@
-//! What the calls of one connection share.
+//! The state that all gRPC calls on one client connection to the proxy share.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,19 +7,21 @@ use crate::calls::context::Context;
 use crate::sessions::place::Places;
 use crate::wire::responses::Responses;
 
-pub(crate) struct Link {
+pub(crate) struct ConnectionContext {
     pub(crate) context: Arc<Context>,
     pub(crate) peer_text: Arc<str>,
+    /// Encodes responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
-    pub(crate) places: Arc<Places>,
+    /// The producers and consumers that use this connection.
+    pub(crate) slots: Arc<Places>,
 }
 
-impl Link {
+impl ConnectionContext {
     pub(crate) fn new(context: Arc<Context>, peer: SocketAddr) -> Arc<Self> {
         Arc::new(Self {
             peer_text: peer.to_string().into(),
             responses: Arc::new(Responses::new(&context.memory)),
-            places: Places::new(context.sessions.clone()),
+            slots: Places::new(context.sessions.clone()),
             context,
         })
     }

@@ -1,4 +1,9 @@
-//! How brokers learn what a client sends and receives. A client may begin with any call, because the proxy may have restarted.
+//! Registers a gRPC client with the brokers. The proxy records the topics that the client publishes and subscribes to,
+//! reports them in heartbeats, and unregisters the client when it terminates. Any call can trigger the registration,
+//! because the proxy may have restarted since the client began.
+//!
+//! To *describe* is to send `DESCRIBE_FOR_SDK`, for which a broker checks the client's rights and returns the settings
+//! of a topic and a group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +47,7 @@ pub(crate) struct Description {
     pub(crate) rules: SendRules,
     pub(crate) in_order: bool,
     pub(crate) attempts: i32,
-    pub(crate) pauses_ms: Vec<i64>,
+    pub(crate) retry_delays_ms: Vec<i64>,
 }
 
 impl Description {
@@ -58,7 +63,7 @@ impl Description {
             },
             in_order: header.in_order,
             attempts: header.attempts,
-            pauses_ms: header
+            retry_delays_ms: header
                 .pauses
                 .unwrap_or_default()
                 .split(',')
@@ -73,11 +78,12 @@ impl Call {
         self.with_timeout(self.time_left().min(self.context.timings.short_request))
     }
 
-    /// Asks the first of these masters that answers. Its access control decides whether the client may know.
+    /// Sends a describe request to these masters in turn, healthy ones first, until one answers. That broker also
+    /// checks the client's rights.
     pub(crate) async fn describe_at(
         &self,
         mut masters: Vec<Arc<str>>,
-        about: &DescribeForSdkRequest<'_>,
+        query: &DescribeForSdkRequest<'_>,
     ) -> Result<Description> {
         let mut refusal = Refusal::transient("no broker has a master now");
         masters.sort_by_cached_key(|address| self.context.routes.is_suspect(address));
@@ -88,9 +94,9 @@ impl Call {
                 self.clone()
             };
             match call
-                .ask(
+                .call_broker(
                     address,
-                    Command::request_with(request::DESCRIBE_FOR_SDK, about),
+                    Command::request_with(request::DESCRIBE_FOR_SDK, query),
                 )
                 .await
             {
@@ -109,7 +115,7 @@ impl Call {
         Err(refusal)
     }
 
-    /// Asks all masters for the largest body that they take now.
+    /// Asks all masters for their current limit on message bodies.
     pub(crate) async fn refresh_body_limit(&self) {
         if !self.context.body_limit.can_grow() {
             return;
@@ -117,37 +123,37 @@ impl Call {
         let call = self.with_timeout(self.time_left().min(self.context.timings.route_refresh) / 2);
         if let Ok(Ok(masters)) = timeout(call.time_left(), self.context.routes.all_masters()).await
         {
-            let about = DescribeForSdkRequest::default();
+            let query = DescribeForSdkRequest::default();
             join_all(
                 masters
                     .into_iter()
-                    .map(|address| call.describe_at(vec![address], &about)),
+                    .map(|address| call.describe_at(vec![address], &query)),
             )
             .await;
         }
     }
 
-    /// For a heartbeat or a receive, which would create a missing group with the default settings. A broker that lacks the group is
-    /// asked to describe it first, for which it copies the settings from the other brokers.
-    pub(crate) async fn ask_with_group(
+    /// Sends a heartbeat or a receive without letting it create a missing group with default settings. A broker that
+    /// lacks the group first gets a describe request, which makes it copy the group's settings from the other brokers.
+    pub(crate) async fn call_with_group(
         &self,
         address: &Arc<str>,
         group: &str,
         request: Command,
     ) -> Result<Command> {
         match self
-            .ask(address, request.clone().with_ext(EXISTING_GROUP, "true"))
+            .call_broker(address, request.clone().with_ext(EXISTING_GROUP, "true"))
             .await
         {
             Err(refusal) if refusal.code == code::CONSUMER_GROUP_NOT_FOUND => {}
             other => return other,
         }
-        let about = DescribeForSdkRequest {
+        let query = DescribeForSdkRequest {
             consumer_group: Some(group),
             ..Default::default()
         };
-        Box::pin(self.describe_at(vec![address.clone()], &about)).await?;
-        self.ask(address, request).await
+        Box::pin(self.describe_at(vec![address.clone()], &query)).await?;
+        self.call_broker(address, request).await
     }
 
     /// The route and description of a topic, which is created if necessary.
@@ -156,7 +162,7 @@ impl Call {
         topic: &str,
         consumer: Option<(&str, Filter<'_>)>,
     ) -> Result<(Arc<Route>, Description)> {
-        let about = DescribeForSdkRequest {
+        let query = DescribeForSdkRequest {
             topic: Some(topic),
             creates: false,
             consumer_group: consumer.map(|(group, _)| group),
@@ -166,10 +172,10 @@ impl Call {
         let mut route = self.route(topic).await?;
         loop {
             if route.brokers.is_empty() {
-                route = self.create(topic).await?;
+                route = self.create_topic(topic).await?;
             }
             match self
-                .describe_at(route.masters().cloned().collect(), &about)
+                .describe_at(route.masters().cloned().collect(), &query)
                 .await
             {
                 Ok(description) => return Ok((route, description)),
@@ -179,17 +185,17 @@ impl Call {
     }
 
     /// Creates a topic at all brokers of one cluster that allow it. Adding brokers later would move its message groups to other queues.
-    async fn create(&self, topic: &str) -> Result<Arc<Route>> {
-        let mut about = DescribeForSdkRequest {
+    async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
+        let mut query = DescribeForSdkRequest {
             topic: Some(topic),
             ..Default::default()
         };
         let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
         let masters = self.context.routes.masters_for_new_topic(&template);
-        let is_of_group = name::group_of_dlq_topic(topic)
+        let is_retry_or_dlq = name::group_of_dlq_topic(topic)
             .or(name::group_of_retry_topic(topic))
             .is_some();
-        let mut why = if is_of_group {
+        let mut reason = if is_retry_or_dlq {
             "a broker creates it when its group needs it".to_owned()
         } else {
             let cluster = self.context.config.cluster_name.as_ref();
@@ -201,19 +207,19 @@ impl Call {
                  create it with `mqadmin topic create {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
             )
         };
-        if is_of_group || masters.is_empty() {
+        if is_retry_or_dlq || masters.is_empty() {
             // Only a client with the permission learns that the topic is missing.
-            self.describe_at(self.context.routes.home_masters().await?, &about)
+            self.describe_at(self.context.routes.home_masters().await?, &query)
                 .await?;
         } else {
-            about.creates = true;
-            let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about);
-            // A silent broker must leave time to fetch the route.
+            query.creates = true;
+            let request = Command::request_with(request::DESCRIBE_FOR_SDK, &query);
+            // Use half of the time, so that an unresponsive broker leaves time to fetch the route.
             let call = self.with_timeout(self.time_left() / 2);
             let answers = join_all(
                 masters
                     .iter()
-                    .map(|address| call.ask(address, request.clone())),
+                    .map(|address| call.call_broker(address, request.clone())),
             )
             .await;
             self.context.routes.forget(topic);
@@ -225,27 +231,34 @@ impl Call {
                 Some(refusal) if refusal.code != code::TOPIC_NOT_FOUND => return Err(refusal),
                 Some(_) => {}
                 None => {
-                    why = "the brokers have created it, but the name servers do not know it yet"
+                    reason = "the brokers have created it, but the name servers do not know it yet"
                         .to_owned()
                 }
             }
         }
         Err(Refusal::new(
             code::TOPIC_NOT_FOUND,
-            format!("topic {topic} does not exist: {why}"),
+            format!("topic {topic} does not exist: {reason}"),
         ))
     }
 
-    /// Notes that the client sends to a topic, and returns the topic's rules.
-    pub(crate) async fn publishes(&self, topic: &str, own_name: &str) -> Result<SendRules> {
+    /// Registers the client as a producer of `topic` if necessary, and returns the topic's rules for sends.
+    pub(crate) async fn ensure_publishing(
+        &self,
+        topic: &str,
+        requested_name: &str,
+    ) -> Result<SendRules> {
         if let Some(known) = self.session.member.activity.lock().published.get(topic) {
             return Ok(known.rules);
         }
-        Box::pin(self.begins_to_publish(topic, own_name)).await
+        Box::pin(self.register_publisher(topic, requested_name)).await
     }
 
-    /// As `describe`, and notes the topic's present rules for the client's sends.
-    pub(crate) async fn describe_again(&self, topic: &str) -> Result<(Arc<Route>, Description)> {
+    /// Like `describe`, and also updates the cached rules for the client's sends.
+    pub(crate) async fn refresh_description(
+        &self,
+        topic: &str,
+    ) -> Result<(Arc<Route>, Description)> {
         let (route, description) = self.describe(topic, None).await?;
         if let Some(known) = self.session.member.activity.lock().published.get_mut(topic) {
             known.rules = description.rules;
@@ -259,7 +272,7 @@ impl Call {
             .charge_subscription(&self.session.member.subscription_bytes, len)
     }
 
-    async fn begins_to_publish(&self, topic: &str, own_name: &str) -> Result<SendRules> {
+    async fn register_publisher(&self, topic: &str, requested_name: &str) -> Result<SendRules> {
         let data = HeartbeatData {
             client_id: self.session.member.identity.client_id.clone(),
             consumer_data_set: Vec::new(),
@@ -270,12 +283,12 @@ impl Call {
         let charges = self.charge_subscription(topic.len())?;
         loop {
             let (route, Description { rules, .. }) = self.describe(topic, None).await?;
-            // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
+            // Describing succeeds with only the right to subscribe. The heartbeat checks the right to publish.
             match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
                     let published = Published {
                         rules,
-                        own_name: own_name.to_owned(),
+                        own_name: requested_name.to_owned(),
                         _charges: charges,
                     };
                     self.session
@@ -292,8 +305,8 @@ impl Call {
         }
     }
 
-    /// Notes that the client receives a topic. Returns whether that is new.
-    pub(crate) async fn subscribes(
+    /// Records the client's subscription. Returns whether it is new or its filter has changed.
+    pub(crate) async fn ensure_subscribed(
         &self,
         group: &str,
         topic: &str,
@@ -321,7 +334,7 @@ impl Call {
             ..Default::default()
         };
         let mut activity = activity.lock();
-        // First, so that a client at its limit can change a filter.
+        // Release the old subscription's memory first, so that a client at its limit can change a filter.
         activity.subscriptions.remove(topic);
         let subscription = Subscribed {
             data,
@@ -335,7 +348,8 @@ impl Call {
         Ok(true)
     }
 
-    /// A producer is a member of one group for each topic, which has the topic's name. Check-backs go to that group.
+    /// Builds the client's heartbeat for brokers. A producer joins one producer group for each topic, named after the
+    /// topic. Brokers send transaction checks to that group.
     pub(crate) fn heartbeat_data(&self) -> HeartbeatData {
         let member = &self.session.member;
         let activity = member.activity.lock();
@@ -380,8 +394,9 @@ impl Call {
             .collect()
     }
 
-    /// Fails unless a broker has allowed the request and none has forbidden it. `group`: see `ask_with_group`.
-    async fn ask_all(
+    /// Sends `request` to all `masters`. Fails if all of them refuse, or if any refuses it as unauthorized. For
+    /// `group`, see `call_with_group`.
+    async fn call_all(
         &self,
         masters: impl Iterator<Item = &Arc<str>>,
         group: Option<&str>,
@@ -391,17 +406,19 @@ impl Call {
         let answers = match group {
             Some(group) => {
                 join_all(
-                    masters.map(|address| call.ask_with_group(address, group, request.clone())),
+                    masters.map(|address| call.call_with_group(address, group, request.clone())),
                 )
                 .await
             }
-            None => join_all(masters.map(|address| call.ask(address, request.clone()))).await,
+            None => {
+                join_all(masters.map(|address| call.call_broker(address, request.clone()))).await
+            }
         };
         let is_allowed = answers.iter().any(Result::is_ok);
         let refusals = answers.into_iter().filter_map(Result::err);
-        let mut counting =
+        let mut decisive =
             refusals.filter(|refusal| !is_allowed || refusal.code == code::UNAUTHORIZED);
-        counting.next().map_or(Ok(()), Err)
+        decisive.next().map_or(Ok(()), Err)
     }
 
     async fn heartbeat_at(
@@ -411,22 +428,26 @@ impl Call {
     ) -> Result<()> {
         let request = Command::request(request::HEART_BEAT)
             .with_ext(ClientVersions::FIELD, &self.session.member.version);
-        let group = data.consumer_data_set.first().map(|one| &*one.group_name);
-        self.ask_all(masters, group, request.with_body(data.to_wire()))
+        let group = data
+            .consumer_data_set
+            .first()
+            .map(|consumer| &*consumer.group_name);
+        self.call_all(masters, group, request.with_body(data.to_wire()))
             .await
     }
 
-    /// Tells the brokers that the client lives. One that does not hear it now will hear the next heartbeat.
+    /// Sends a heartbeat to the masters of the client's topics. Only an authorization failure is an error: an
+    /// unreachable broker gets the next heartbeat.
     pub(crate) async fn send_heartbeat(&self) -> Result<()> {
         self.session.member.topics_changed.notify_waiters();
-        only_if_forbidden(
+        ignore_unless_unauthorized(
             self.heartbeat_at(self.masters().await.iter(), &self.heartbeat_data())
                 .await,
         )
     }
 }
 
-fn only_if_forbidden(result: Result<()>) -> Result<()> {
+fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
     result.or_else(|refusal| {
         if refusal.code == code::UNAUTHORIZED {
             Err(refusal)
@@ -437,25 +458,25 @@ fn only_if_forbidden(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    call.spread_heartbeat(&heartbeat).await;
+    call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
-    let is_admitted = call.place.as_ref().is_some_and(|place| place.is_admitted());
+    let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
         let routes = &call.context.routes;
         let masters = timeout(call.with_short_timeout().time_left(), routes.home_masters()).await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
-        let one = masters
+        let master = masters
             .iter()
             .min_by_key(|address| routes.is_suspect(address));
-        only_if_forbidden(call.heartbeat_at(one.into_iter(), &data).await)?;
+        ignore_unless_unauthorized(call.heartbeat_at(master.into_iter(), &data).await)?;
     }
     call.send_heartbeat().await.map(|()| success())
 }
 
-/// NotifyClientTermination.
-pub(crate) async fn leave(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
-    call.spread_termination(&termination).await;
+/// Handles `NotifyClientTermination`: unregisters the client at its brokers.
+pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
+    call.broadcast_termination(&termination).await;
     let masters = call.masters().await;
     let data = call.heartbeat_data();
     if masters.is_empty() {
@@ -470,9 +491,10 @@ pub(crate) async fn leave(call: &Call, termination: HeartbeatRequest) -> Result<
             .map(|consumer| &*consumer.group_name),
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-    // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its session ends.
-    if let Err(refusal) = call.ask_all(masters.iter(), None, request).await {
-        return only_if_forbidden(Err(refusal)).map(|()| success());
+    // Unless a broker has authenticated the call, it may come from anybody who knows the client id. The client then
+    // stays registered until its session ends.
+    if let Err(refusal) = call.call_all(masters.iter(), None, request).await {
+        return ignore_unless_unauthorized(Err(refusal)).map(|()| success());
     }
     for producer in &data.producer_data_set {
         let header = UnregisterClientRequest {

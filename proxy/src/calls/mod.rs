@@ -1,4 +1,5 @@
-//! The handlers of the calls. `dispatch` chooses one, and `call` is what each works with.
+//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs. `dispatch` chooses the handler, and `call` has the
+//! context with which every handler sends requests to brokers.
 
 mod call;
 pub(crate) mod context;

@@ -1,5 +1,6 @@
-//! The names that a client's topics and groups have at brokers. With `grpcEnableNamespaces` they include its namespace, in the form
-//! that classic clients use. Access control sees these names too.
+//! Validates the topic and group names in gRPC calls, and maps them to the names used at brokers. With
+//! `grpcEnableNamespaces`, name `A` in namespace `N` becomes `N%A`, as for remoting clients. Access control sees the
+//! mapped names.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -14,16 +15,16 @@ use crate::wire::status::{Refusal, Result, code};
 type Check = fn(&str) -> std::result::Result<(), String>;
 
 impl Call {
-    /// The name at brokers of a topic that clients may use.
+    /// Validates a topic, and returns its name at the brokers. System topics are refused.
     pub(crate) fn topic<'r>(&self, resource: &'r Option<Resource>) -> Result<Cow<'r, str>> {
         self.full_name(resource, check_topic)
-            .map_err(|why| Refusal::new(code::ILLEGAL_TOPIC, why))
+            .map_err(|reason| Refusal::new(code::ILLEGAL_TOPIC, reason))
     }
 
-    /// The name at brokers of a group that clients may use.
+    /// Validates a consumer group, and returns its name at the brokers. System groups are refused.
     pub(crate) fn group<'r>(&self, resource: &'r Option<Resource>) -> Result<Cow<'r, str>> {
         self.full_name(resource, check_group)
-            .map_err(|why| Refusal::new(code::ILLEGAL_CONSUMER_GROUP, why))
+            .map_err(|reason| Refusal::new(code::ILLEGAL_CONSUMER_GROUP, reason))
     }
 
     fn full_name<'r>(
@@ -42,7 +43,7 @@ impl Call {
             return Ok(short.into());
         }
         if !self.context.config.grpc.enable_namespaces {
-            self.report_ignored(namespace);
+            self.warn_of_ignored_namespace(namespace);
             return Ok(short.into());
         }
         // With the separator in it, one namespace could be part of another.
@@ -50,11 +51,12 @@ impl Call {
             return Err("a namespace has only the characters |a-zA-Z0-9_- and counts to the length of each name".to_owned());
         }
         let full = name::with_namespace(short, namespace);
-        check(&full).map_err(|why| format!("with its namespace, the name is {full}: {why}"))?;
+        check(&full)
+            .map_err(|reason| format!("with its namespace, the name is {full}: {reason}"))?;
         Ok(full)
     }
 
-    fn report_ignored(&self, namespace: &str) {
+    fn warn_of_ignored_namespace(&self, namespace: &str) {
         let member = &self.session.member;
         if !member.has_ignored_namespace.swap(true, Ordering::Relaxed) {
             tracing::warn!(

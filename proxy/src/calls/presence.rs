@@ -1,5 +1,8 @@
-//! Behind a balancer, a proxy sees only some calls of a client, and may not know its topics. The brokers that renew the client's
-//! messages still have to hear that it lives, and that it leaves. Those with its transactions have to know where its stream is.
+//! Keeps brokers informed about a gRPC client whose calls a load balancer spreads over several proxies.
+//!
+//! A proxy may not know all topics of such a consumer, so it broadcasts heartbeats and terminations: the brokers that
+//! renew the consumer's in-flight messages must learn whether it is alive. For a producer, brokers must learn which
+//! proxy has its `Telemetry` stream, which carries transaction checks.
 
 use std::convert::Infallible;
 
@@ -14,8 +17,9 @@ use crate::calls::call::Call;
 use crate::wire::{HeartbeatRequest, client_type};
 
 impl Call {
-    /// Asks the masters that are not known to have a topic of this consumer. They may be of other clusters, so refusals mean nothing.
-    async fn tell_other_masters(&self, request: Command) {
+    /// Sends `request` to the masters that are not known to have a topic of this consumer. They may belong to other
+    /// clusters, so refusals are ignored.
+    async fn notify_other_masters(&self, request: Command) {
         let time = self.context.timings.short_request;
         let Ok(Ok(mut masters)) = timeout(time, self.context.routes.all_masters()).await else {
             return;
@@ -24,21 +28,21 @@ impl Call {
             let known = self.masters().await;
             masters.retain(|address| !known.contains(address));
         }
-        let call = self.without_place().with_timeout(time);
+        let call = self.without_slot().with_timeout(time);
         join_all(
             masters
                 .iter()
-                .map(|address| call.ask(address, request.clone())),
+                .map(|address| call.call_broker(address, request.clone())),
         )
         .await;
     }
 
-    /// Completes the heartbeat of a push consumer.
-    pub(crate) async fn spread_heartbeat(&self, heartbeat: &HeartbeatRequest) {
+    /// Forwards a push consumer's heartbeat to the masters that the regular heartbeat does not reach.
+    pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
-        // The settings on a stream list all topics.
-        let is_known = member.activity.lock().stream.is_some();
-        if is_known
+        // If the client's `Telemetry` stream is at this proxy, its settings have listed all topics.
+        let knows_all_topics = member.activity.lock().stream.is_some();
+        if knows_all_topics
             || heartbeat.client_type == client_type::SIMPLE_CONSUMER
             || self.group(&heartbeat.group).is_err()
         {
@@ -49,21 +53,22 @@ impl Call {
             consumer_data_set: Vec::new(),
             producer_data_set: Vec::new(),
         };
-        self.tell_other_masters(Command::request(request::HEART_BEAT).with_body(data.to_wire()))
+        self.notify_other_masters(Command::request(request::HEART_BEAT).with_body(data.to_wire()))
             .await;
     }
 
-    /// Tells the brokers of a producer whether it can be asked about transactions here.
+    /// Sends a producer's heartbeat in the background, which tells brokers whether this proxy can deliver transaction
+    /// checks to it.
     pub(crate) fn announce_stream(&self) {
         if !self.session.member.activity.lock().published.is_empty() {
             let call = self
-                .without_place()
+                .without_slot()
                 .with_timeout(self.context.timings.settings_attempt);
             tokio::spawn(async move { call.send_heartbeat().await });
         }
     }
 
-    /// The producer's own heartbeats may all go to other proxies.
+    /// Repeats `announce_stream` forever, because the producer's own heartbeats may all go to other proxies.
     pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
         loop {
             sleep(self.context.timings.ping).await;
@@ -71,8 +76,8 @@ impl Call {
         }
     }
 
-    /// Completes the termination of a consumer.
-    pub(crate) async fn spread_termination(&self, termination: &HeartbeatRequest) {
+    /// Unregisters a terminating consumer at the masters that are not known to have its topics.
+    pub(crate) async fn broadcast_termination(&self, termination: &HeartbeatRequest) {
         let Ok(group) = self.group(&termination.group) else {
             return;
         };
@@ -81,7 +86,7 @@ impl Call {
             producer_group: None,
             consumer_group: Some(&group),
         };
-        self.tell_other_masters(Command::request_with(request::UNREGISTER_CLIENT, &header))
+        self.notify_other_masters(Command::request_with(request::UNREGISTER_CLIENT, &header))
             .await;
     }
 }

@@ -1,4 +1,6 @@
-//! ReceiveMessage. The proxy asks brokers in short polls, so that it soon notices a new master, or a client that has gone.
+//! The proxy's handler of the gRPC call `ReceiveMessage`. It pops messages from brokers and streams them to the client.
+//! The client's long poll is split into short polls, so that the proxy soon notices a new master or a departed client.
+//! Messages that do not reach the client are released for redelivery.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -20,9 +22,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::calls::call::Call;
-use crate::calls::discovery::unreadable;
+use crate::calls::discovery::no_readable_queue;
 use crate::calls::membership::filter_of;
-use crate::calls::settle::{Backoff, RENEWED, Receipt};
+use crate::calls::settle::{Backoff, PUSH_HANDLE_SUFFIX, Receipt};
 use crate::sessions::member::USUAL_FRAME_LIMIT;
 use crate::upstream::routes::Broker;
 use crate::wire::memory::Pending;
@@ -31,19 +33,20 @@ use crate::wire::responses::{Frames, append};
 use crate::wire::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
 
-/// The invisible time after which a broker first renews a message.
-const RENEWED_MS: i64 = 30_000;
-const SHORTEST_INVISIBLE_MS: i64 = 1_000;
+/// The invisible time for push consumers, whose messages the broker renews automatically.
+const AUTO_RENEW_INVISIBLE_MS: i64 = 30_000;
+const MIN_INVISIBLE_MS: i64 = 1_000;
 /// Messages are passed to HTTP/2 in parts of about this size.
 const PART_BYTES: usize = 64 << 10;
-/// Roughly how much longer a message is than its record.
-const MESSAGE_GROWTH: usize = 128;
-/// A usual receipt handle is shorter.
+/// Roughly how much longer a gRPC message is than its stored record.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
+/// The initial capacity for a receipt handle, enough for a typical one.
 const HANDLE_CAPACITY: usize = 96;
-/// A response takes no further message when it has this size. Only unpacked bodies reach it.
-const FULL_RESPONSE: usize = 16 << 20;
-/// A heartbeat lists all subscriptions. Beyond so many, a new one waits for the client's next heartbeat.
-const MOST_TOLD_AT_ONCE: usize = 64;
+/// No further message is added to a response of this size. Only decompressed bodies reach it.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// A new subscription triggers a heartbeat, which lists all subscriptions. Above this count, it waits for the client's
+/// next regular heartbeat instead.
+const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
 /// A call that has passed its checks.
 struct ReceiveRequest {
@@ -52,20 +55,21 @@ struct ReceiveRequest {
     topic: String,
     /// The topic as the client has named it.
     resource: Option<Resource>,
-    /// Brokers compare only the hashes of tags. They are kept as text, which is many times smaller than a list.
+    /// The tag filter, applied again here because brokers compare only hashes of tags. Kept as text, which is much
+    /// smaller than a parsed list.
     tags: Option<String>,
-    renews: bool,
+    auto_renew: bool,
     invisible_ms: i64,
-    /// The request to a broker, but for its `pollTime`.
+    /// The pop request for brokers. Each poll sets its own `pollTime`.
     pop: Command,
-    _waiting: OwnedSemaphorePermit,
-    _pending: Pending,
+    _permit: OwnedSemaphorePermit,
+    _charge: Pending,
 }
 
 pub(crate) async fn receive(
     call: Call,
     mut request: ReceiveMessageRequest,
-    pending: Pending,
+    charge: Pending,
 ) -> Result<Frames> {
     // The other fields of the queue must not take memory while the call waits.
     let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
@@ -86,13 +90,14 @@ pub(crate) async fn receive(
                     .min(call.time_left() / 2),
         );
     let until = Instant::now() + wait;
-    let receive = Arc::new(check(call, &request, topic, pending)?);
+    let receive = Arc::new(validate_request(call, &request, topic, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
     if call
-        .subscribes(&receive.group, &receive.topic, filter, receive.renews)
+        .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
         .await?
-        && call.session.member.activity.lock().subscriptions.len() <= MOST_TOLD_AT_ONCE
+        && call.session.member.activity.lock().subscriptions.len()
+            <= MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT
     {
         call.send_heartbeat().await?;
     }
@@ -125,20 +130,20 @@ fn no_message() -> Refusal {
     Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")
 }
 
-fn check(
+fn validate_request(
     call: Call,
     request: &ReceiveMessageRequest,
     resource: Option<Resource>,
-    pending: Pending,
+    charge: Pending,
 ) -> Result<ReceiveRequest> {
     let topic = call.topic(&resource)?.into_owned();
     let group = &*call.group(&request.group)?;
     let invisible_ms = if request.auto_renew {
-        RENEWED_MS
+        AUTO_RENEW_INVISIBLE_MS
     } else {
         request.invisible_duration.as_ref().map_or(0, Time::ms)
     };
-    if !(SHORTEST_INVISIBLE_MS..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
+    if !(MIN_INVISIBLE_MS..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
         return Err(Refusal::new(
             code::ILLEGAL_INVISIBLE_TIME,
             "the invisible duration must be from 1 s to 12 h",
@@ -160,9 +165,9 @@ fn check(
             "the filter must be *, or tags joined by ||",
         )
     })?;
-    let waiting = call.context.receives.clone().try_acquire_owned().map_err(|_| {
-        let most = call.context.config.grpc.max_waiting;
-        Refusal::new(code::TOO_MANY_REQUESTS, format!("{most} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"))
+    let permit = call.context.receive_permits.clone().try_acquire_owned().map_err(|_| {
+        let limit = call.context.config.grpc.max_waiting;
+        Refusal::new(code::TOO_MANY_REQUESTS, format!("{limit} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"))
     })?;
     let header = PopMessageRequest {
         consumer_group: group,
@@ -183,26 +188,27 @@ fn check(
         topic,
         resource,
         tags: tags.filter(|tags| !tags.takes_all()).map(|tags| tags.text),
-        renews: request.auto_renew,
+        auto_renew: request.auto_renew,
         invisible_ms,
         call,
-        _waiting: waiting,
-        _pending: pending,
+        _permit: permit,
+        _charge: charge,
     })
 }
 
-/// A push consumer has a call for each broker. A simple consumer has one, which must not wait at an empty broker while another one
-/// has messages. So it asks them in turn, beginning with the one that the client has named.
+/// Polls brokers until one has messages or `until` has passed. A push consumer makes one call for each broker. A simple
+/// consumer makes a single call, which must not wait at an empty broker while another has messages, so the brokers are
+/// polled in turn, starting with `requested_broker`.
 async fn wait_for_messages(
     receive: &Arc<ReceiveRequest>,
-    named: &str,
+    requested_broker: &str,
     until: Instant,
 ) -> Result<Option<ReceivedBatch>> {
     let call = &receive.call;
     let topic = &*receive.topic;
     let terminations = || call.session.member.activity.lock().terminations;
     let mut route = call.route(topic).await?;
-    let before = terminations();
+    let initial_terminations = terminations();
     let mut is_first_round = true;
     loop {
         call.responses.check_room()?;
@@ -214,9 +220,12 @@ async fn wait_for_messages(
             .iter()
             .filter(|broker| broker.read_queues > 0)
             .collect();
-        if let Some(at) = brokers.iter().position(|broker| broker.name == named) {
+        if let Some(at) = brokers
+            .iter()
+            .position(|broker| broker.name == requested_broker)
+        {
             brokers.rotate_left(at);
-            brokers.truncate(if receive.renews { 1 } else { brokers.len() });
+            brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
         }
         let is_healthy = |broker: &&Broker| {
             broker
@@ -234,10 +243,11 @@ async fn wait_for_messages(
         let mut refusal = None;
         let mut has_answer = false;
         for broker in brokers {
-            if terminations() != before {
+            if terminations() != initial_terminations {
                 return Ok(None);
             }
-            // Even a poll of no length takes a while at a broker that looks through a backlog, and the times of several add up.
+            // Stop near the deadline: even a poll without waiting takes time at a broker that scans a backlog, and
+            // several such polls add up.
             if has_answer
                 && Instant::now() >= until
                 && call.time_left() < call.context.timings.receive_margin
@@ -253,7 +263,7 @@ async fn wait_for_messages(
             {
                 Ok(Some(batch)) => return Ok(Some(batch)),
                 Ok(None) => has_answer = true,
-                // The client has told some proxy that it ends.
+                // The client has announced its termination, perhaps through another proxy.
                 Err(failed) if failed.remoting == Some(response::CONSUMER_NOT_ONLINE) => {
                     return Ok(None);
                 }
@@ -261,9 +271,11 @@ async fn wait_for_messages(
             }
         }
         // The client may know a newer route, from another proxy.
-        let is_named_unknown = is_first_round && !named.is_empty() && route.broker(named).is_none();
+        let is_requested_unknown = is_first_round
+            && !requested_broker.is_empty()
+            && route.broker(requested_broker).is_none();
         is_first_round = false;
-        if (is_named_unknown
+        if (is_requested_unknown
             || refusal
                 .as_ref()
                 .map_or(!has_answer, Refusal::is_about_route))
@@ -281,10 +293,10 @@ async fn wait_for_messages(
                     .map_or(Ok(None), Err);
             }
             (false, true) => {
-                call.retry_route(topic, refusal.unwrap_or_else(|| unreadable(topic)))
+                call.retry_route(topic, refusal.unwrap_or_else(|| no_readable_queue(topic)))
                     .await?
             }
-            (false, false) => return Err(refusal.unwrap_or_else(|| unreadable(topic))),
+            (false, false) => return Err(refusal.unwrap_or_else(|| no_readable_queue(topic))),
         };
     }
 }
@@ -295,8 +307,8 @@ async fn pop(
     poll: Duration,
 ) -> Result<Option<ReceivedBatch>> {
     let address = broker.master()?;
-    // A task of its own gets the answer even if the client has gone. Its result is then dropped, which gives the messages back.
-    let asking = tokio::spawn(fetch_batch(
+    // A separate task receives the answer even if the call is cancelled. Dropping its result releases the messages.
+    let fetch = tokio::spawn(fetch_batch(
         receive.clone(),
         broker.name.clone(),
         address.clone(),
@@ -304,7 +316,7 @@ async fn pop(
     ));
     match timeout(
         (poll + receive.call.context.timings.poll_grace).min(receive.call.time_left()),
-        asking,
+        fetch,
     )
     .await
     {
@@ -332,42 +344,42 @@ async fn fetch_batch(
     let answer = match receive
         .call
         .with_timeout(receive.call.context.timings.late_poll_answer)
-        .ask_with_group(&address, &receive.group, request)
+        .call_with_group(&address, &receive.group, request)
         .await
     {
         Ok(answer) => answer,
         Err(refusal) if refusal.remoting == Some(POLLING_TIMEOUT) => return Ok(None),
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
-                // The broker must not renew messages that nobody has got.
+                // Disconnect, so that the broker stops renewing messages that no client has received.
                 receive.call.session.brokers.close(&address);
             }
             return Err(refusal);
         }
     };
-    let damaged = |error: &dyn std::fmt::Display| {
+    let corrupt = |error: &dyn std::fmt::Display| {
         Refusal::new(
             code::INTERNAL_SERVER_ERROR,
             format!("the answer of broker {broker} is damaged: {error}"),
         )
     };
-    let header: PopMessageResponse<'_> = answer.header().map_err(|error| damaged(&error))?;
+    let header: PopMessageResponse<'_> = answer.header().map_err(|error| corrupt(&error))?;
     let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
-    let records = records.map_err(|error| damaged(&error))?;
+    let records = records.map_err(|error| corrupt(&error))?;
     let tags = receive
         .tags
         .as_deref()
         .and_then(|text| TagExpression::parse(Some(text)).ok());
-    let is_wanted = |record: &MessageView| {
+    let matches_filter = |record: &MessageView| {
         let matches = |tags: &TagExpression| tags.matches(record.tags());
         // The group gets its retries and its replayed dead letters whatever it subscribes now.
         tags.as_ref().is_none_or(matches)
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
-    let Some(first) = records.first().map(place_of) else {
+    let Some(first) = records.first().map(position_of) else {
         return Ok(None);
     };
-    let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
+    let (records, filtered_out): (Vec<_>, Vec<_>) = records.into_iter().partition(matches_filter);
     let batch = ReceivedBatch {
         receive,
         broker,
@@ -379,20 +391,20 @@ async fn fetch_batch(
         encoded: Vec::new(),
         is_oversized: false,
     };
-    for record in others {
-        batch.send_oneway(batch.receipt(place_of(&record)).acknowledgement());
+    for record in filtered_out {
+        batch.send_oneway(batch.receipt(position_of(&record)).acknowledgement());
     }
     Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
 
 /// The queue id and offset of a message.
-type Place = (i32, i64);
+type QueuePosition = (i32, i64);
 
-fn place_of(record: &MessageView) -> Place {
+fn position_of(record: &MessageView) -> QueuePosition {
     (record.queue_id(), record.queue_offset())
 }
 
-/// The messages of one answer. If the client does not read them all, they are given back.
+/// The messages of one pop answer. Dropping the batch before the client has read them all releases them at the broker.
 struct ReceivedBatch {
     receive: Arc<ReceiveRequest>,
     broker: String,
@@ -401,15 +413,15 @@ struct ReceivedBatch {
     checksum: i32,
     records: Vec<MessageView>,
     /// The messages that have moved from `records` into the response.
-    encoded: Vec<Place>,
-    /// The broker knows its answer by this message.
-    first: Place,
+    encoded: Vec<QueuePosition>,
+    /// The first message, by which the broker identifies this batch.
+    first: QueuePosition,
     /// The response has a single message, which is too large for some clients.
     is_oversized: bool,
 }
 
 impl ReceivedBatch {
-    fn receipt(&self, (queue_id, offset): Place) -> Receipt<'_> {
+    fn receipt(&self, (queue_id, offset): QueuePosition) -> Receipt<'_> {
         let handle = ReceiptHandle {
             pop_time: self.pop_time,
             invisible_time: self.receive.invisible_ms,
@@ -429,24 +441,25 @@ impl ReceivedBatch {
         self.receive.call.send_oneway(&self.address, request);
     }
 
-    /// The delivery does not count as an attempt.
-    fn give_back(&self, place: Place) {
-        self.send_oneway(self.receipt(place).give_back(0));
+    /// Makes the message visible again at once, without counting a delivery attempt.
+    fn release(&self, position: QueuePosition) {
+        self.send_oneway(self.receipt(position).release(0));
     }
 
     fn mark_delivered(&mut self) {
         self.encoded.clear();
-        self.send_oneway(self.receipt(self.first).passed_on());
+        self.send_oneway(self.receipt(self.first).delivery_confirmation());
     }
 
-    /// The parts of the response. A body may be unpacked to many times its size, so messages that find no room are given back.
+    /// Encodes the response in chunks. A body may decompress to many times its size, so messages that do not fit are
+    /// released.
     fn encode(&mut self) -> Vec<Bytes> {
         let call = &self.receive.call;
         let mut parts = Vec::new();
         let stored: usize = self
             .records
             .iter()
-            .map(|record| record.size() + MESSAGE_GROWTH)
+            .map(|record| record.size() + MESSAGE_OVERHEAD_BYTES)
             .sum();
         let mut part = Vec::with_capacity(stored.min(PART_BYTES));
         let mut host_text = HostText::default();
@@ -459,32 +472,35 @@ impl ReceivedBatch {
         append(&status, &mut part);
         for record in std::mem::take(&mut self.records) {
             if is_full {
-                self.give_back(place_of(&record));
+                self.release(position_of(&record));
             } else if let Some(message) = self.convert(&record, &mut host_text) {
-                // A client that refuses a message drops the whole response, so one that it may refuse goes alone.
+                // A message over the client's gRPC size limit fails the whole response, so a message that may be too
+                // large is sent alone.
                 let is_oversized = message.encoded_len() > USUAL_FRAME_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
-                    self.give_back(place_of(&record));
+                    self.release(position_of(&record));
                 } else {
                     append(&message, &mut part);
-                    self.encoded.push(place_of(&record));
+                    self.encoded.push(position_of(&record));
                     self.is_oversized = is_oversized;
                 }
                 is_full = is_oversized;
             }
             if part.len() >= PART_BYTES {
                 len += part.len();
-                // HTTP/2 takes a part of any size at once, and the proxy would not notice that the client stops reading within it.
+                // Split large parts. HTTP/2 buffers a part of any size at once, which would hide that the client has
+                // stopped reading.
                 let whole = call.responses.counted(std::mem::take(&mut part));
                 parts.extend(
                     whole
                         .chunks(2 * PART_BYTES)
                         .map(|piece| whole.slice_ref(piece)),
                 );
-                is_full |= len >= FULL_RESPONSE || !call.responses.has_room();
+                is_full |= len >= MAX_RESPONSE_BYTES || !call.responses.has_room();
             }
         }
-        // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
+        // The Python push consumer fails without this frame. The Rust SDK would mistake it for each message's delivery
+        // time.
         if call.session.member.language != Language::Rust {
             let time = ReceiveMessageResponse {
                 delivery_timestamp: Some(Time::of_ms(self.pop_time)),
@@ -516,9 +532,9 @@ impl ReceivedBatch {
         let handle = system
             .receipt_handle
             .insert(String::with_capacity(HANDLE_CAPACITY));
-        let _ = write!(handle, "{}", self.receipt(place_of(record)).handle);
-        if self.receive.renews {
-            handle.push_str(RENEWED);
+        let _ = write!(handle, "{}", self.receipt(position_of(record)).handle);
+        if self.receive.auto_renew {
+            handle.push_str(PUSH_HANDLE_SUFFIX);
         }
         system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
         let response = ReceiveMessageResponse {
@@ -527,29 +543,29 @@ impl ReceivedBatch {
         };
         let len = response.encoded_len();
         if !self.receive.call.session.member.can_take(len) {
-            let why = format!(
+            let reason = format!(
                 "the message has {len} bytes, and the consumer's SDK takes {USUAL_FRAME_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
             );
-            self.reject(record, &why);
+            self.reject(record, &reason);
             return None;
         }
         Some(response)
     }
 
-    fn reject(&self, record: &MessageView, why: &str) {
-        let receipt = self.receipt(place_of(record));
+    fn reject(&self, record: &MessageView, reason: &str) {
+        let receipt = self.receipt(position_of(record));
         tracing::warn!(
             group = &*receipt.group,
             topic = &*receipt.topic,
             id = record.unique_key(),
-            "a dead letter, since {why}"
+            "a dead letter, since {reason}"
         );
         // A group that reads its own dead letters would otherwise copy this one for ever.
         self.send_oneway(
             if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
                 receipt.acknowledgement()
             } else {
-                receipt.reject(why)
+                receipt.reject(reason)
             },
         );
     }
@@ -557,23 +573,24 @@ impl ReceivedBatch {
 
 impl Drop for ReceivedBatch {
     fn drop(&mut self) {
-        // Without losing an attempt, a message that the client refuses would come again at once, and for ever.
+        // Count a failed attempt. Otherwise a message that is too large for the client would be redelivered at once,
+        // forever.
         if self.is_oversized
             && !self.receive.call.context.stopping.is_cancelled()
-            && let Some(place) = self.encoded.pop()
+            && let Some(position) = self.encoded.pop()
         {
-            let why = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
-            let failure = self.receipt(place).nack(Backoff::GroupPolicy);
-            self.send_oneway(failure.with_ext(LAST_ERROR, why));
+            let reason = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
+            let failure = self.receipt(position).nack(Backoff::GroupPolicy);
+            self.send_oneway(failure.with_ext(LAST_ERROR, reason));
         }
         // An SDK hands messages to its program only when the whole response has come.
-        for place in self
+        for position in self
             .records
             .iter()
-            .map(place_of)
+            .map(position_of)
             .chain(self.encoded.iter().copied())
         {
-            self.give_back(place);
+            self.release(position);
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Watches the rights of an admitted client at its brokers, and withdraws its place when it loses one.
+//! Detects that a gRPC client has lost an access right. The proxy has no ACL of its own, so it keeps a long-polling
+//! heartbeat open at each of the client's brokers. If a broker refuses that heartbeat, the client's slot (its
+//! registration on a proxy connection) is revoked.
 
 use std::sync::Arc;
 
@@ -12,18 +14,19 @@ use crate::calls::call::Call;
 use crate::wire::status::{Refusal, Result, code};
 
 impl Call {
-    /// A broker has allowed this call.
+    /// Called when a broker has allowed this call. The first time, keeps the client's slot and starts to watch its
+    /// rights.
     pub(crate) fn admit(&self) {
         // A client without an account has no right to lose.
-        if let Some(place) = &self.place
-            && place.admit()
+        if let Some(slot) = &self.slot
+            && slot.admit()
             && self.session.member.identity.access_key.is_some()
         {
-            let call = self.without_place();
-            let known_at = place.known_at();
-            place.withdraw_after(async move {
-                let refusal = first_refusal(&call, known_at).await;
-                // Its next calls bring back what it still may do.
+            let call = self.without_slot();
+            let authenticating_broker = slot.known_at();
+            slot.withdraw_after(async move {
+                let refusal = wait_for_revocation(&call, authenticating_broker).await;
+                // Forget all topics. The client's next calls register again those that it may still use.
                 let mut activity = call.session.member.activity.lock();
                 activity.published.clear();
                 activity.subscriptions.clear();
@@ -34,8 +37,9 @@ impl Call {
     }
 }
 
-/// Keeps a heartbeat waiting at each master of the client, and replaces them when its topics or masters change.
-async fn first_refusal(call: &Call, known_at: Option<Arc<str>>) -> Refusal {
+/// Returns the first authorization failure from any master of the client. Restarts the watches when the client's topics
+/// or masters change.
+async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>>) -> Refusal {
     let timings = &call.context.timings;
     let masters_now = async || call.with_timeout(timings.short_request).masters().await;
     loop {
@@ -54,23 +58,25 @@ async fn first_refusal(call: &Call, known_at: Option<Arc<str>>) -> Refusal {
             }
         };
         // A client without topics can still lose its account.
-        let without_topics = known_at.as_ref().filter(|_| masters.is_empty());
+        let without_topics = authenticating_broker
+            .as_ref()
+            .filter(|_| masters.is_empty());
         let brokers = masters.iter().chain(without_topics);
-        let watches = try_join_all(brokers.map(|address| watch_at(call, address, &request)));
+        let watches = try_join_all(brokers.map(|address| watch_broker(call, address, &request)));
         tokio::select! {
             Err(refusal) = watches => return refusal,
-            // The pause gathers the changes of a client that begins with many topics.
+            // Debounce, because a starting client may add many topics in a row.
             () = changed => sleep(timings.rights_pause).await,
         }
     }
 }
 
-/// Ends only for a missing right. A broker that is away withdraws nothing.
-async fn watch_at(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
+/// Repeats the long poll at one broker until it is refused as unauthorized. Other errors are retried.
+async fn watch_broker(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
     let timings = &call.context.timings;
     loop {
         let call = call.with_timeout(timings.rights_watch + timings.poll_grace);
-        match call.ask(address, request.clone()).await {
+        match call.call_broker(address, request.clone()).await {
             Err(refusal) if refusal.code == code::UNAUTHORIZED => return Err(refusal),
             _ => sleep(timings.rights_pause).await,
         }

@@ -1,4 +1,6 @@
-//! The calls of producers: SendMessage, EndTransaction and RecallMessage.
+//! The proxy's handlers of the producers' gRPC calls: `SendMessage`, `EndTransaction` and `RecallMessage`. For a send,
+//! the proxy validates the messages, chooses the queue, and retries where that is safe. A `Broker` in a route is a
+//! broker set: a master and its slaves.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,8 +30,8 @@ use crate::wire::{
     SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult, message_type,
 };
 
-const LARGEST_BATCH: usize = 4096;
-/// The number of the field `messages` of a send.
+const MAX_BATCH_MESSAGES: usize = 4096;
+/// The protobuf field number of `SendMessageRequest::messages`.
 const MESSAGES_FIELD: u32 = 1;
 /// Roughly what the response has for each message, beside its id.
 const RESULT_BYTES: usize = 32;
@@ -37,48 +39,54 @@ const RESULT_BYTES: usize = 32;
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
-    pending: &mut Pending,
+    charge: &mut Pending,
 ) -> Result<SendMessageResponse> {
-    let CheckedSend {
+    let ValidatedSend {
         topic,
-        own_name,
+        requested_name,
         messages,
-    } = check_by_present_limit(call, request, pending)
+    } = validate_with_current_limit(call, request, charge)
         .await
         .map_err(|refusal| with_known_code(call, refusal))?;
-    // Now, because a send that is stored must not be refused.
+    // Check for response memory before sending, because the call must not fail once the messages are stored.
     let results = messages
         .iter()
         .map(|message| message.id.len() + RESULT_BYTES);
     call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
-    let mut rules = call.publishes(&topic, &own_name).await?;
+    let mut rules = call.ensure_publishing(&topic, &requested_name).await?;
     if rules
         .only_type
         .map_or(first.kind == message_type::PRIORITY, |kind| {
             kind != first.kind
         })
     {
-        rules = Box::pin(call.describe_again(&topic)).await?.1.rules;
+        rules = Box::pin(call.refresh_description(&topic)).await?.1.rules;
     }
     let only_type = rules.only_type;
     if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
-        let why = format!(
+        let reason = format!(
             "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
         );
-        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
     }
     if let Some((_, name)) = message_type::ALL
         .iter()
         .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
     {
-        let why = format!(
+        let reason = format!(
             "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
         );
-        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
     }
     let is_half = first.kind == message_type::TRANSACTION;
-    let (broker, answer) = store(call, &topic, rules, &messages).await?;
+    let (broker, answer) = send_with_retries(call, &topic, rules, &messages).await?;
     let unreadable = || {
         Refusal::new(
             code::INTERNAL_SERVER_ERROR,
@@ -128,7 +136,8 @@ pub(crate) async fn send(
     })
 }
 
-/// The SDK for Rust panics on a code that it does not know. Version 5.0.0 knows all of ours but this one.
+/// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Its version 5.0.0 does not know that code, and panics on unknown
+/// codes.
 fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
     if call.session.member.language == Language::Rust && refusal.code == code::MESSAGE_BODY_EMPTY {
         refusal.code = code::BAD_REQUEST;
@@ -136,50 +145,50 @@ fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-struct CheckedSend {
+struct ValidatedSend {
     topic: String,
     /// The topic as the client names it.
-    own_name: String,
-    /// There is at least one.
+    requested_name: String,
+    /// Never empty.
     messages: Vec<Checked>,
 }
 
 /// Before a body is refused for its size, the brokers are asked whether their limit was raised.
-async fn check_by_present_limit(
+async fn validate_with_current_limit(
     call: &Call,
     request: Bytes,
-    pending: &mut Pending,
-) -> Result<CheckedSend> {
+    charge: &mut Pending,
+) -> Result<ValidatedSend> {
     let limit = &call.context.body_limit;
     let known = limit.get();
-    let checked = check(call, request.clone(), known, pending);
+    let checked = validate(call, request.clone(), known, charge);
     if checked
         .as_ref()
         .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
     {
         Box::pin(call.refresh_body_limit()).await;
         if limit.get() > known {
-            return check(call, request, limit.get(), pending);
+            return validate(call, request, limit.get(), charge);
         }
     }
     checked
 }
 
-fn check(
+fn validate(
     call: &Call,
     request: Bytes,
-    largest_body: usize,
-    pending: &mut Pending,
-) -> Result<CheckedSend> {
+    max_body_bytes: usize,
+    charge: &mut Pending,
+) -> Result<ValidatedSend> {
     let wrong_count = || {
         Refusal::new(
             code::MESSAGE_CORRUPTED,
-            format!("a send has 1 to {LARGEST_BATCH} messages"),
+            format!("a send has 1 to {MAX_BATCH_MESSAGES} messages"),
         )
     };
     if fields(&request)
         .filter(|(number, _)| *number == MESSAGES_FIELD)
-        .nth(LARGEST_BATCH)
+        .nth(MAX_BATCH_MESSAGES)
         .is_some()
     {
         return Err(wrong_count());
@@ -189,7 +198,7 @@ fn check(
         return Err(wrong_count());
     }
     let mut topic = String::new();
-    let mut own_name = String::new();
+    let mut requested_name = String::new();
     let mut messages = Vec::<Checked>::with_capacity(request.messages.len());
     let mut bytes = 0;
     for encoded in request.messages {
@@ -197,39 +206,42 @@ fn check(
         let named = call.topic(&message.topic)?;
         if messages.is_empty() {
             topic = named.into_owned();
-            own_name = resource::own_name(&message.topic).to_owned();
+            requested_name = resource::own_name(&message.topic).to_owned();
         } else if topic != named {
             return Err(Refusal::new(
                 code::MESSAGE_CORRUPTED,
                 "the messages of one send must have the same topic",
             ));
         }
-        let message = message::check(&topic, message, largest_body, pending)?;
+        let message = message::check(&topic, message, max_body_bytes, charge)?;
         // A batch is stored as a whole, in one queue.
         if messages.first().is_some_and(|first| {
             first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
         }) {
-            let why = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
-            return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+            let reason = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
+            return Err(Refusal::new(
+                code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+                reason,
+            ));
         }
         bytes += message.body.len();
-        if bytes > largest_body {
-            let why = format!(
-                "the bodies of one send have at most {largest_body} bytes together (maxMessageSize)"
+        if bytes > max_body_bytes {
+            let reason = format!(
+                "the bodies of one send have at most {max_body_bytes} bytes together (maxMessageSize)"
             );
-            return Err(Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why));
+            return Err(Refusal::new(code::MESSAGE_BODY_TOO_LARGE, reason));
         }
         messages.push(message);
     }
-    Ok(CheckedSend {
+    Ok(ValidatedSend {
         topic,
-        own_name,
+        requested_name,
         messages,
     })
 }
 
 /// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
-async fn store(
+async fn send_with_retries(
     call: &Call,
     topic: &str,
     rules: SendRules,
@@ -239,21 +251,23 @@ async fn store(
     let mut route = call.route(topic).await?;
     // The brokers that have refused for a reason of their own, such as a full disk.
     let mut refusing = Vec::new();
-    // The only set that may be tried, because it may have the messages and would recognise them.
-    let mut uncertain: Option<String> = None;
+    // After an attempt with an unknown outcome, only that broker set may be retried: it may have the messages, and
+    // would deduplicate them.
+    let mut pinned_broker: Option<String> = None;
     loop {
         if route.brokers.is_empty() {
             (route, _) = Box::pin(call.describe(topic, None)).await?;
         }
-        let attempt = async {
-            let (broker, queue_id) = match &first.group {
+        let attempt =
+            async {
+                let (broker, queue_id) = match &first.group {
                 Some(group) => queue_of_group(&route, group),
                 None if rules.has_dedup_window => {
-                    queue_at_home(call, &route, messages, uncertain.as_deref())
+                    queue_for_dedup(call, &route, messages, pinned_broker.as_deref())
                 }
                 None => next_queue(call, &route, &refusing),
             }
-            .filter(|(broker, _)| uncertain.as_ref().is_none_or(|name| *name == broker.name))
+            .filter(|(broker, _)| pinned_broker.as_ref().is_none_or(|name| *name == broker.name))
             .ok_or_else(|| {
                 Refusal::new(
                     code::FORBIDDEN,
@@ -262,15 +276,16 @@ async fn store(
                     ),
                 )
             })?;
-            let answer = call.ask(broker.master()?, command(topic, queue_id, messages)?);
-            let result = answer.await;
-            Ok((broker.name.clone(), result))
-        };
+                let answer =
+                    call.call_broker(broker.master()?, send_request(topic, queue_id, messages)?);
+                let result = answer.await;
+                Ok((broker.name.clone(), result))
+            };
         let refusal = match attempt.await {
             Ok((broker, Ok(answer))) => return Ok((broker, answer)),
             Ok((broker, Err(refusal))) if rules.has_dedup_window => {
                 if refusal.retry == Retry::Unsure {
-                    uncertain = Some(broker);
+                    pinned_broker = Some(broker);
                 }
                 refusal
             }
@@ -283,7 +298,7 @@ async fn store(
                     None => refusal,
                 }
             }
-            // A second half message would be committed too, by a check-back.
+            // Do not retry: a duplicate half message would be committed too, by a transaction check.
             Ok((_, Err(refusal)))
                 if refusal.retry == Retry::Unsure && first.kind == message_type::TRANSACTION =>
             {
@@ -306,7 +321,7 @@ async fn store(
     }
 }
 
-/// The queue with this number, counted through these brokers.
+/// Numbers the write queues of `brokers` consecutively, and returns the one that `number` picks from their count.
 fn nth_queue<'r>(
     brokers: impl Iterator<Item = &'r Broker> + Clone,
     number: impl FnOnce(i32) -> i32,
@@ -319,33 +334,35 @@ fn nth_queue<'r>(
     })
 }
 
-/// A message group has its queue even while that broker is away. At another one it would lose its order.
+/// The fixed queue of a FIFO message group. It does not change while its broker is down, because that would break the
+/// order.
 fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
     nth_queue(route.brokers.iter(), |count| {
         jump_hash(java_string_hash(group), count)
     })
 }
 
-/// A queue of the set that gets every attempt to send these messages, even while it is away. The SDK's next attempt is a new call,
-/// perhaps at another proxy, so the set follows from the id.
-fn queue_at_home<'r>(
+/// A queue for a topic with deduplication. Every attempt must reach the same broker set, even while it is down. The
+/// SDK's retry is a new call, perhaps at another proxy, so the set is derived from the deduplication id or message id.
+fn queue_for_dedup<'r>(
     call: &Call,
     route: &'r Route,
     messages: &[Checked],
-    uncertain: Option<&str>,
+    pinned_broker: Option<&str>,
 ) -> Option<(&'r Broker, i32)> {
-    let given = messages
+    let dedup_id = messages
         .iter()
         .find_map(|message| message.properties.properties().get(DEDUP_ID));
-    let id = given.unwrap_or(&messages.first()?.id);
+    let id = dedup_id.unwrap_or(&messages.first()?.id);
     let writable = route
         .brokers
         .iter()
         .filter(|broker| broker.write_queues > 0);
-    let home = uncertain.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
-    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let home =
+        pinned_broker.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
+    let counter = call.session.turn.fetch_add(1, Ordering::Relaxed);
     nth_queue(route.broker(home).into_iter(), |count| {
-        (turn % count as usize) as i32
+        (counter % count as usize) as i32
     })
 }
 
@@ -362,32 +379,33 @@ fn jump_hash(key: i32, count: i32) -> i32 {
     bucket as i32
 }
 
-/// The queues in turn, first those of brokers that work.
+/// Picks a queue round-robin, preferring brokers with a healthy master.
 fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<(&'r Broker, i32)> {
-    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
-    let number = |count: i32| (turn % count as usize) as i32;
-    let willing = route
+    let counter = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let number = |count: i32| (counter % count as usize) as i32;
+    let candidates = route
         .brokers
         .iter()
         .filter(|broker| !refusing.contains(&broker.name));
     let is_healthy = |address: &Arc<str>| !call.context.routes.is_suspect(address);
-    let led = willing.clone().filter(|broker| broker.master().is_ok());
+    let with_master = candidates.clone().filter(|broker| broker.master().is_ok());
     nth_queue(
-        led.clone()
+        with_master
+            .clone()
             .filter(|broker| broker.master().is_ok_and(is_healthy)),
         number,
     )
-    .or_else(|| nth_queue(led, number))
-    .or_else(|| nth_queue(willing, number))
+    .or_else(|| nth_queue(with_master, number))
+    .or_else(|| nth_queue(candidates, number))
 }
 
-fn command(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
+fn send_request(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
     let first = &messages[0];
     let batch = messages.len() > 1;
     let header = SendMessageRequestV2(header::SendMessageRequest {
         producer_group: topic,
         topic,
-        // Without a template, an old route cannot bring a deleted topic back.
+        // Name no template topic, so that a send by a stale route cannot auto-create a deleted topic.
         default_topic: "none",
         queue_id,
         sys_flag: first.sys_flag,
@@ -420,13 +438,13 @@ pub(crate) async fn end_transaction(
     request: EndTransactionRequest,
 ) -> Result<Outcome> {
     let topic = &*call.topic(&request.topic)?;
-    let invalid = |why: &str| Refusal::new(code::INVALID_TRANSACTION_ID, why);
+    let invalid = |reason: &str| Refusal::new(code::INVALID_TRANSACTION_ID, reason);
     let id = TransactionId::parse(&request.transaction_id);
     let id = id.ok_or_else(|| invalid("the transaction id is not one that a send has returned"))?;
     let commit_or_rollback = match request.resolution {
         COMMIT => TRANSACTION_COMMIT,
         ROLLBACK => TRANSACTION_ROLLBACK,
-        // The broker asks again later.
+        // The outcome is still unknown. The broker checks the transaction again later.
         _ => return Ok(success()),
     };
     let header = header::EndTransactionRequest {
@@ -439,7 +457,7 @@ pub(crate) async fn end_transaction(
         transaction_id: None,
         bname: Some(id.broker),
     };
-    call.ask_master(
+    call.call_master(
         topic,
         id.broker,
         Command::request_with(request::END_TRANSACTION, &header),
@@ -465,7 +483,7 @@ pub(crate) async fn recall(
         topic,
         recall_handle: &request.recall_handle,
     };
-    call.ask_master(
+    call.call_master(
         topic,
         &handle.broker_name,
         Command::request_with(request::RECALL_MESSAGE, &header),

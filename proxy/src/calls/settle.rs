@@ -1,4 +1,6 @@
-//! What a consumer says about a message: AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue.
+//! The proxy's handlers of the gRPC calls with which a consumer settles a received message: `AckMessage`,
+//! `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`. The message's receipt handle names the broker that
+//! gets the request.
 
 use std::borrow::Cow;
 
@@ -20,19 +22,19 @@ use crate::wire::{
     Status, Time,
 };
 
-/// The end of the handles that push consumers get.
-pub(crate) const RENEWED: &str = " renewed";
-const MOST_ACKNOWLEDGED: usize = 1024;
-/// Roughly what each of them takes while it waits for its broker.
+/// The suffix that marks the receipt handles of push consumers, whose messages the broker renews automatically.
+pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
+const MAX_ACK_ENTRIES: usize = 1024;
+/// Roughly the memory that one acknowledgement takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
-/// When a message that has failed comes again.
+/// The delay before a failed message is redelivered.
 pub(crate) enum Backoff {
     GroupPolicy,
     Millis(i64),
 }
 
-/// One delivery of a message to a group.
+/// One delivery of a message to a group. Its methods build the broker requests that settle the delivery.
 pub(crate) struct Receipt<'a> {
     pub(crate) group: Cow<'a, str>,
     pub(crate) topic: Cow<'a, str>,
@@ -46,7 +48,7 @@ impl<'a> Receipt<'a> {
         topic: &'a Option<Resource>,
         handle: &'a str,
     ) -> Result<Self> {
-        let damaged = || {
+        let malformed = || {
             Refusal::new(
                 code::INVALID_RECEIPT_HANDLE,
                 "the receipt handle is damaged: use it as it came with the message",
@@ -55,7 +57,7 @@ impl<'a> Receipt<'a> {
         Ok(Self {
             topic: call.topic(topic)?,
             group: call.group(group)?,
-            handle: ReceiptHandle::parse(handle).ok_or_else(damaged)?,
+            handle: ReceiptHandle::parse(handle).ok_or_else(malformed)?,
         })
     }
 
@@ -75,38 +77,39 @@ impl<'a> Receipt<'a> {
         self.request(request::ACK_MESSAGE)
     }
 
-    /// Says that the client has got the answer that began with this message. It has no invisible time, so an older broker refuses it.
-    pub(crate) fn passed_on(&self) -> Command {
+    /// Tells the broker that the client has received the batch that starts with this message. The request has no
+    /// invisible time, so an older broker refuses it.
+    pub(crate) fn delivery_confirmation(&self) -> Command {
         self.request(request::CHANGE_MESSAGE_INVISIBLETIME)
             .with_ext(SDK_PASSED_ON, "true")
     }
 
-    /// The delivery has failed, which costs an attempt.
+    /// Reports a failed delivery, which counts as an attempt.
     pub(crate) fn nack(&self, backoff: Backoff) -> Command {
         let invisible_ms = match backoff {
             Backoff::GroupPolicy => -1,
             Backoff::Millis(ms) => ms,
         };
-        self.change(invisible_ms, false, Some("retry"))
+        self.change_request(invisible_ms, false, Some("retry"))
     }
 
     /// Makes the message a dead letter.
     pub(crate) fn reject(&self, reason: &str) -> Command {
-        self.change(0, false, Some("reject"))
+        self.change_request(0, false, Some("reject"))
             .with_ext(LAST_ERROR, reason)
     }
 
-    /// Lets the message come again after a pause, without costing an attempt.
-    pub(crate) fn give_back(&self, pause_ms: i64) -> Command {
-        self.change(pause_ms, true, None)
+    /// Redelivers the message after `delay_ms`, without counting an attempt.
+    pub(crate) fn release(&self, delay_ms: i64) -> Command {
+        self.change_request(delay_ms, true, None)
     }
 
     /// Gives the consumer this much time from now on.
     fn extend(&self, invisible_ms: i64) -> Command {
-        self.change(invisible_ms, false, None)
+        self.change_request(invisible_ms, false, None)
     }
 
-    fn change(&self, invisible_time: i64, suspend: bool, outcome: Option<&str>) -> Command {
+    fn change_request(&self, invisible_time: i64, suspend: bool, outcome: Option<&str>) -> Command {
         let header = ChangeInvisibleTimeRequest {
             invisible_time,
             suspend,
@@ -122,29 +125,30 @@ impl<'a> Receipt<'a> {
             group: &self.group,
             topic: &self.topic,
             handle: self.handle,
-            signed: &call.signed,
+            signed: &call.date_and_signature,
             deadline: call.deadline,
         };
-        let ask_for_batch = |request, deadline| async move {
+        let send_batch = |request, deadline| async move {
             let mut call = call.clone();
             call.deadline = deadline;
-            call.ask_master(&self.topic, self.handle.broker_name, request)
+            call.call_master(&self.topic, self.handle.broker_name, request)
                 .await
                 .ok()
         };
-        if let Some(place) = &call.place
-            && place.ack_batches.acknowledge(ack, ask_for_batch).await
+        if let Some(slot) = &call.slot
+            && slot.ack_batches.acknowledge(ack, send_batch).await
         {
             return Ok(());
         }
-        Box::pin(self.ask(call, self.acknowledgement())).await
+        Box::pin(self.send_to_broker(call, self.acknowledgement())).await
     }
 
-    /// Push consumers repeat a failed call without end, unless it says that the handle is invalid.
-    async fn ask(&self, call: &Call, request: Command) -> Result<()> {
-        let invalid = |why: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, why);
+    /// Sends `request` to the message's broker. Reports a stale handle or a missing message or topic as
+    /// `INVALID_RECEIPT_HANDLE`, because push consumers retry every other failure forever.
+    async fn send_to_broker(&self, call: &Call, request: Command) -> Result<()> {
+        let invalid = |reason: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, reason);
         match call
-            .ask_master(&self.topic, self.handle.broker_name, request)
+            .call_master(&self.topic, self.handle.broker_name, request)
             .await
         {
             Ok(answer) if answer.ext.contains(STALE) => Err(invalid(answer.remark())),
@@ -160,11 +164,13 @@ impl<'a> Receipt<'a> {
     }
 }
 
-/// The push consumer of the SDK for Rust repeats even a call with an invalid handle, and its later calls wait behind it.
+/// Converts `result` to a status. The Rust SDK's push consumer gets OK for an invalid handle, because it would retry
+/// even that, and its later calls would wait.
 fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
-    let must_pass = call.session.member.language == Language::Rust && handle.ends_with(RENEWED);
+    let hides_invalid_handle =
+        call.session.member.language == Language::Rust && handle.ends_with(PUSH_HANDLE_SUFFIX);
     match result {
-        Err(refusal) if !must_pass || refusal.code != code::INVALID_RECEIPT_HANDLE => {
+        Err(refusal) if !hides_invalid_handle || refusal.code != code::INVALID_RECEIPT_HANDLE => {
             refusal.status()
         }
         _ => ok(),
@@ -174,20 +180,20 @@ fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
 pub(crate) async fn acknowledge(
     call: &Call,
     request: AckMessageRequest,
-    pending: &mut Pending,
+    charge: &mut Pending,
 ) -> Result<AckMessageResponse> {
     let AckMessageRequest {
         group,
         topic,
         entries,
     } = request;
-    if !(1..=MOST_ACKNOWLEDGED).contains(&entries.len()) {
+    if !(1..=MAX_ACK_ENTRIES).contains(&entries.len()) {
         return Err(Refusal::new(
             code::BAD_REQUEST,
-            format!("one call acknowledges 1 to {MOST_ACKNOWLEDGED} messages"),
+            format!("one call acknowledges 1 to {MAX_ACK_ENTRIES} messages"),
         ));
     }
-    pending.add(entries.len() * ACKNOWLEDGEMENT_BYTES)?;
+    charge.add(entries.len() * ACKNOWLEDGEMENT_BYTES)?;
     let group = &group;
     let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {
@@ -213,8 +219,9 @@ pub(crate) async fn acknowledge(
     Ok(AckMessageResponse { status, entries })
 }
 
-/// A handle stays valid after a change. It is returned in any case, because most SDKs replace theirs even after a failure.
-pub(crate) async fn change(
+/// Handles `ChangeInvisibleDuration`. The handle stays valid, and is always returned, because most SDKs replace theirs
+/// even after a failure.
+pub(crate) async fn change_invisible_duration(
     call: &Call,
     request: ChangeInvisibleDurationRequest,
 ) -> ChangeInvisibleDurationResponse {
@@ -227,11 +234,12 @@ pub(crate) async fn change(
         )?;
         let ms = request.invisible_duration.as_ref().map_or(0, Time::ms);
         let suspends = request.suspend == Some(true);
-        let is_push = request.receipt_handle.ends_with(RENEWED) && !suspends;
+        let is_push = request.receipt_handle.ends_with(PUSH_HANDLE_SUFFIX) && !suspends;
         let command = match (is_push, call.session.member.language) {
-            // That SDK takes the seconds of a pause for ms, so the broker chooses the pause.
+            // The Node.js SDK mistakes the delay's seconds for milliseconds, so let the broker choose the delay.
             (true, Language::NodeJs) => receipt.nack(Backoff::GroupPolicy),
-            // These make the call only for a failure. After its last attempt, the message becomes a dead letter at once.
+            // These SDKs make the call only after a failure. After the last attempt, the message becomes a dead letter
+            // at once.
             (
                 true,
                 Language::Java
@@ -240,7 +248,8 @@ pub(crate) async fn change(
                 | Language::Dotnet
                 | Language::Rust,
             ) => receipt.nack(Backoff::Millis(ms.clamp(0, LONGEST_INVISIBLE_MS))),
-            // In Go, a handler also makes it to get more time. The message has failed only if that time ends.
+            // In Go, a message handler also makes this call to get more time. The delivery fails only if that time runs
+            // out.
             (true, _) => receipt.extend(ms.clamp(0, LONGEST_INVISIBLE_MS)),
             _ if !(0..=LONGEST_INVISIBLE_MS).contains(&ms) => {
                 return Err(Refusal::new(
@@ -248,10 +257,10 @@ pub(crate) async fn change(
                     "the invisible duration must be from 0 to 12 h",
                 ));
             }
-            _ if suspends => receipt.give_back(ms),
+            _ if suspends => receipt.release(ms),
             _ => receipt.extend(ms),
         };
-        receipt.ask(call, command).await
+        receipt.send_to_broker(call, command).await
     };
     let status = status_of(call, &request.receipt_handle, changed.await);
     ChangeInvisibleDurationResponse {
@@ -260,7 +269,7 @@ pub(crate) async fn change(
     }
 }
 
-pub(crate) async fn forward(
+pub(crate) async fn forward_to_dead_letters(
     call: &Call,
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<Outcome> {
@@ -272,10 +281,11 @@ pub(crate) async fn forward(
             &request.receipt_handle,
         )?;
         let command = receipt.reject("the consumer has given up on it");
-        receipt.ask(call, command).await
+        receipt.send_to_broker(call, command).await
     };
     match forwarded.await {
-        // Push consumers repeat this call after every failure. The message is acknowledged, or comes again.
+        // Push consumers retry this call after any failure, so an invalid handle is reported as success. The message is
+        // then already acknowledged, or will be redelivered.
         Err(refusal) if refusal.code != code::INVALID_RECEIPT_HANDLE => Err(refusal),
         _ => Ok(success()),
     }

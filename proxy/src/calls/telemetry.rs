@@ -1,5 +1,6 @@
-//! The stream between a client and the proxy: the client's settings and their answers, and the check-backs of transactions. All
-//! other calls work without it, because several SDKs reopen a broken stream late or never.
+//! The proxy's handler of the bidirectional gRPC stream `Telemetry`. The client sends its settings, and the proxy
+//! answers with the server-side settings. The stream also carries transaction checks to producers. No other call
+//! depends on it, because several SDKs reopen a broken stream late or never.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -16,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::calls::call::Call;
 use crate::calls::context::Context;
-use crate::calls::link::Link;
+use crate::calls::link::ConnectionContext;
 use crate::calls::membership::{Description, filter_of};
 use crate::sessions::place::Place;
 use crate::sessions::stream::Sender;
@@ -31,13 +32,14 @@ use crate::wire::{
     TelemetryCommand, Time, client_type,
 };
 
-/// So many commands wait for a client that does not read. Brokers repeat the check-backs that find no room.
-const BACKLOG: usize = 1024;
+/// The capacity of the queue to the client. A transaction check that does not fit is dropped, and the broker repeats
+/// it.
+const MAX_QUEUED_COMMANDS: usize = 1024;
 
-/// Roughly what an item of a list in the settings takes while they are answered. It may have had 2 bytes in the request.
+/// Roughly the memory of one decoded list item in the settings. On the wire it may have only 2 bytes.
 const ITEM_BYTES: usize = 256;
 
-fn unreadable(refusal: Refusal) -> tonic::Status {
+fn to_grpc_status(refusal: Refusal) -> tonic::Status {
     match refusal.code {
         code::TOO_MANY_REQUESTS => tonic::Status::resource_exhausted(refusal.message),
         code::PAYLOAD_TOO_LARGE => tonic::Status::out_of_range(refusal.message),
@@ -48,38 +50,46 @@ fn unreadable(refusal: Refusal) -> tonic::Status {
 /// The settings in a command, and how many items their lists have.
 fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     let mut settings = command.settings?;
-    // The answer has the proxy's own.
+    // Drop the client's policy, since the answer replaces it.
     settings.backoff_policy = None;
     let items = [
         settings
             .access_point
             .as_ref()
-            .map(|one| one.addresses.len()),
-        settings.publishing.as_ref().map(|one| one.topics.len()),
+            .map(|endpoints| endpoints.addresses.len()),
+        settings
+            .publishing
+            .as_ref()
+            .map(|publishing| publishing.topics.len()),
         settings
             .subscription
             .as_ref()
-            .map(|one| one.subscriptions.len()),
+            .map(|subscription| subscription.subscriptions.len()),
     ];
     Some((settings, items.into_iter().flatten().sum()))
 }
 
 /// Answers the client's commands until one side ends the stream, or the client loses a right that it uses.
-pub(crate) fn open(link: &Arc<Link>, headers: &Headers, commands: Requests) -> Result<Frames> {
-    // Only to check the headers: a stream takes no place before its first settings, with which a broker checks its account.
-    drop(Call::new(link, headers)?);
-    let link = link.clone();
+pub(crate) fn open(
+    connection: &Arc<ConnectionContext>,
+    headers: &Headers,
+    commands: Requests,
+) -> Result<Frames> {
+    // Only validate the headers. The client gets no slot on the connection until its first settings, when a broker
+    // checks its account.
+    drop(Call::new(connection, headers)?);
+    let connection = connection.clone();
     let headers = headers.clone();
-    let (frames, mut receiver) = mpsc::channel(BACKLOG);
+    let (frames, mut receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
     let sender = Sender {
         frames,
-        responses: link.responses.clone(),
+        responses: connection.responses.clone(),
     };
     tokio::spawn(async move {
         let ended = tokio::select! {
-            ended = serve(&link, &headers, commands, &sender) => ended,
+            ended = serve(&connection, &headers, commands, &sender) => ended,
             () = sender.frames.closed() => Ok(()),
-            () = link.context.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
+            () = connection.context.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
         };
         if let Err(status) = ended {
             let _ = sender.frames.try_send(Err(status));
@@ -90,10 +100,10 @@ pub(crate) fn open(link: &Arc<Link>, headers: &Headers, commands: Requests) -> R
     ))
 }
 
-/// Takes a stream from its client when it ends.
-struct OpenStream<'s>(&'s Call, &'s Sender);
+/// On drop, removes the stream from the client's session and notifies the brokers.
+struct StreamGuard<'s>(&'s Call, &'s Sender);
 
-impl Drop for OpenStream<'_> {
+impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
         let Self(call, sender) = self;
         call.session
@@ -107,22 +117,22 @@ impl Drop for OpenStream<'_> {
 }
 
 async fn serve(
-    link: &Arc<Link>,
+    connection: &Arc<ConnectionContext>,
     headers: &Headers,
     mut commands: Requests,
     sender: &Sender,
 ) -> tonic::Result<()> {
-    let Some(first) = next_settings(&link.context, &mut commands).await? else {
+    let Some(first) = next_settings(&connection.context, &mut commands).await? else {
         return Ok(());
     };
-    let call = Call::new(link, headers).map_err(unreadable)?;
-    let _open = OpenStream(&call, sender);
-    let withdrawn = OptionFuture::from(call.place.as_deref().map(Place::withdrawn));
+    let call = Call::new(connection, headers).map_err(to_grpc_status)?;
+    let _open = StreamGuard(&call, sender);
+    let revoked = OptionFuture::from(call.slot.as_deref().map(Place::withdrawn));
     tokio::select! {
         biased;
         ended = answer_commands(&call, first, commands, sender) => ended,
         never = call.keep_announcing_stream() => match never {},
-        Some(refusal) = withdrawn => {
+        Some(refusal) = revoked => {
             sender.try_send(&TelemetryCommand {
                 status: refusal.status(),
                 ..Default::default()
@@ -137,12 +147,14 @@ async fn next_settings(
     context: &Context,
     commands: &mut Requests,
 ) -> tonic::Result<Option<(Settings, Pending)>> {
-    while let Some((bytes, mut pending)) =
-        commands.next(&context.memory).await.map_err(unreadable)?
+    while let Some((bytes, mut charge)) = commands
+        .next(&context.memory)
+        .await
+        .map_err(to_grpc_status)?
     {
-        if let Some((settings, items)) = settings_of(decode(bytes).map_err(unreadable)?) {
-            pending.add(items * ITEM_BYTES).map_err(unreadable)?;
-            return Ok(Some((settings, pending)));
+        if let Some((settings, items)) = settings_of(decode(bytes).map_err(to_grpc_status)?) {
+            charge.add(items * ITEM_BYTES).map_err(to_grpc_status)?;
+            return Ok(Some((settings, charge)));
         }
     }
     Ok(None)
@@ -161,17 +173,18 @@ async fn answer_commands(
         if unanswered.is_none() {
             unanswered = next_settings(&call.context, &mut commands).await?;
         }
-        let Some((settings, _pending)) = unanswered.take() else {
+        let Some((settings, _charge)) = unanswered.take() else {
             return Ok(());
         };
         let answer = loop {
-            match answer(
+            match negotiate_settings(
                 &call.with_timeout(call.context.timings.settings_attempt),
                 settings.clone(),
             )
             .await
             {
-                // A guess could make a consumer ignore its group's order for good, so the answer waits for a broker.
+                // Retry until a broker answers. Guessed settings could make a consumer ignore its group's FIFO order
+                // permanently.
                 Err(refusal) if refusal.is_transient() => sleep(pause).await,
                 answer => break answer,
             }
@@ -191,7 +204,7 @@ async fn answer_commands(
                     "settings refused"
                 );
                 if is_first {
-                    note_refused_start(call, &settings, &refusal).await;
+                    record_refused_start(call, &settings, &refusal).await;
                 }
                 let command = TelemetryCommand {
                     status: refusal.status(),
@@ -216,7 +229,7 @@ async fn answer_commands(
         call.announce_stream();
         sender.send(&command, is_first, pause).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
-            tokio::spawn(repeat(
+            tokio::spawn(resend_settings(
                 sender.frames.downgrade(),
                 call.responses.encode(&command),
                 call.context.timings.settings_repeats,
@@ -225,7 +238,8 @@ async fn answer_commands(
     }
 }
 
-async fn note_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
+/// Remembers the refusal so that `QueryRoute` can repeat it. The Java SDK would otherwise hide the reason.
+async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
     let member = &call.session.member;
     let call = call.with_timeout(call.context.timings.settings_attempt);
     // Until a broker has checked the account, the caller may be anybody who knows the client's id.
@@ -236,7 +250,9 @@ async fn note_refused_start(call: &Call, settings: &Settings, refusal: &Refusal)
     }
 }
 
-async fn repeat(
+/// Sends the first settings again after each pause, because the Node.js SDK misses settings that arrive before its last
+/// route.
+async fn resend_settings(
     sender: mpsc::WeakSender<tonic::Result<Bytes>>,
     command: Bytes,
     pauses: [Duration; 3],
@@ -250,7 +266,7 @@ async fn repeat(
 }
 
 /// The client's own settings, with those that the server decides.
-async fn answer(call: &Call, mut settings: Settings) -> Result<Settings> {
+async fn negotiate_settings(call: &Call, mut settings: Settings) -> Result<Settings> {
     if settings
         .client_type
         .is_some_and(|kind| kind > client_type::SIMPLE_CONSUMER)
@@ -271,7 +287,7 @@ async fn answer(call: &Call, mut settings: Settings) -> Result<Settings> {
             ));
         }
     };
-    // Without this, SDKs export their metrics to the proxy.
+    // Turn metrics off, or SDKs export them to the proxy.
     Ok(Settings {
         backoff_policy: Some(policy),
         metric: Some(Metric { on: false }),
@@ -279,15 +295,16 @@ async fn answer(call: &Call, mut settings: Settings) -> Result<Settings> {
     })
 }
 
-/// A missing topic does not concern the settings. The calls that need it say so.
-fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+/// A missing topic does not fail the settings. The calls that use the topic report it.
+fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Ok(None),
         other => other.map(Some),
     }
 }
 
-/// Asks a broker of a topic, or any broker. It also checks the account, which the calls for known topics do not.
+/// Gets a group's settings from a broker of `topic`, or from any broker. This also authenticates the client, which is
+/// skipped for topics that are already registered.
 async fn describe(
     call: &Call,
     topic: Option<&str>,
@@ -319,7 +336,10 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     describe(call, None, None).await?;
     for topic in &publishing.topics {
         let topic = Some(topic.clone());
-        unless_missing(call.publishes(&call.topic(&topic)?, own_name(&topic)).await)?;
+        ignore_missing_topic(
+            call.ensure_publishing(&call.topic(&topic)?, own_name(&topic))
+                .await,
+        )?;
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
@@ -337,18 +357,18 @@ async fn answer_consumer(
         .iter()
         .map(|entry| call.topic(&entry.topic))
         .collect::<Result<Vec<_>>>()?;
-    // First, because the new subscriptions may need the memory of the old ones.
+    // Unsubscribe first, because the new subscriptions may need the memory of the old ones.
     unsubscribe_others(call, group, &topics).await?;
     for (topic, entry) in topics.iter().zip(entries) {
-        unless_missing(
-            call.subscribes(group, topic, filter_of(&entry.expression), is_push)
+        ignore_missing_topic(
+            call.ensure_subscribed(group, topic, filter_of(&entry.expression), is_push)
                 .await,
         )?;
     }
     let Description {
         in_order,
         attempts,
-        pauses_ms,
+        retry_delays_ms,
         ..
     } = describe(call, topics.first().map(Cow::as_ref), Some(group)).await?;
     call.send_heartbeat().await?;
@@ -360,10 +380,10 @@ async fn answer_consumer(
     Ok(
         match (
             call.session.member.language,
-            pauses_ms.first(),
-            pauses_ms.iter().max(),
+            retry_delays_ms.first(),
+            retry_delays_ms.iter().max(),
         ) {
-            // That SDK understands no list, and the one for Python nothing else.
+            // The Node.js SDK supports only exponential backoff, and the Python SDK only a list of delays.
             (Language::NodeJs, Some(first), Some(longest)) => {
                 exponential(attempts, *first, *longest)
             }
@@ -371,7 +391,7 @@ async fn answer_consumer(
                 max_attempts: attempts,
                 exponential: None,
                 customized: Some(CustomizedBackoff {
-                    next: pauses_ms.into_iter().map(Time::of_ms).collect(),
+                    next: retry_delays_ms.into_iter().map(Time::of_ms).collect(),
                 }),
             },
         },

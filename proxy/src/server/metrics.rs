@@ -39,7 +39,7 @@ impl Monitored for Port {
             (
                 "minimq_proxy_waiting_receives",
                 "Calls that wait for messages",
-                keys.max_waiting - self.context.receives.available_permits(),
+                keys.max_waiting - self.context.receive_permits.available_permits(),
             ),
             (
                 "minimq_proxy_pending_bytes",

@@ -8,13 +8,13 @@ use minimq_common::internal::Charge;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
-use crate::calls::link::Link;
+use crate::calls::link::ConnectionContext;
 use crate::transport::port::Port;
 use crate::wire::memory::CALL_BYTES;
 
 pub(super) struct Connection {
     pub(super) port: Arc<Port>,
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<ConnectionContext>,
     /// `None` beyond `grpcMaxConnections`.
     permit: Option<OwnedSemaphorePermit>,
     calls: AtomicU64,
@@ -40,7 +40,7 @@ impl Connection {
         permit: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            link: Link::new(port.context.clone(), peer),
+            link: ConnectionContext::new(port.context.clone(), peer),
             port,
             permit,
             calls: AtomicU64::new(0),
@@ -59,7 +59,7 @@ impl Connection {
         loop {
             let before = self.calls.load(Ordering::Relaxed);
             sleep(self.port.context.timings.idle).await;
-            self.link.places.forget_unused();
+            self.link.slots.forget_unused();
             if self.calls.load(Ordering::Relaxed) == before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
@@ -71,10 +71,10 @@ impl Connection {
     /// Returns when the proxy is full, and this connection has only clients that were refused.
     pub(super) async fn until_in_the_way(&self) {
         loop {
-            self.link.places.refused.notified().await;
+            self.link.slots.refused.notified().await;
             loop {
                 sleep(self.port.context.timings.rights_pause).await;
-                if self.link.places.has_admitted() {
+                if self.link.slots.has_admitted() {
                     break;
                 }
                 if self.port.connections.available_permits() == 0 {

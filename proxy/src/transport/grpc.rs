@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use hyper::body::{Body, Frame, Incoming};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
-use crate::calls::dispatch::{METHODS, answer};
+use crate::calls::dispatch::{METHODS, handle_call};
 use crate::transport::connection::{Connection, OpenCall};
 use crate::transport::health;
 use crate::wire::compression::{ACCEPT_ENCODING, ACCEPTED, Encoding};
@@ -67,7 +67,7 @@ async fn dispatch(
         let why = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
         return Err(tonic::Status::unimplemented(why));
     };
-    let frames = match answer(link, method, headers, body, encoding).await {
+    let frames = match handle_call(link, method, headers, body, encoding).await {
         Ok((code, frames)) => {
             port.counts.add(method, code);
             frames

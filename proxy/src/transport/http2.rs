@@ -36,7 +36,7 @@ pub(super) async fn serve(
     {
         port.log_failure(peer, &error);
     }
-    connection.link.places.close();
+    connection.link.slots.close();
 }
 
 async fn run(
