@@ -1,4 +1,6 @@
-//! Which inner address the gateway dials, and which outer addresses it gives to stock clients.
+//! Address translation for the gateway, the part of the proxy that relays RocketMQ's remoting protocol. Each gateway
+//! serves one broker set (a master and its slaves). This file resolves the internal address to dial, and rewrites
+//! name-server answers so that clients see only the gateways' advertised addresses.
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
@@ -12,13 +14,14 @@ const MASTER_ID: i64 = 0;
 #[derive(Clone, Debug)]
 pub(super) enum Target {
     Master,
-    /// That of the master.
+    /// A filter server of the master.
     FilterServer,
+    /// An internal address that the client has chosen with `SELECT_SERVER`.
     Selected(String),
 }
 
-/// The keys that say which set a gateway leads to.
-pub(super) struct Home {
+/// The settings that choose the broker set of this gateway.
+pub(super) struct GatewayConfig {
     pub(super) set: Option<String>,
     pub(super) cluster: Option<String>,
     /// Overrides the address that the set has registered.
@@ -28,25 +31,25 @@ pub(super) struct Home {
 /// A topology as one gateway sees it.
 pub(super) struct Addresses<'a> {
     pub(super) topology: &'a Topology,
-    pub(super) home: &'a Home,
+    pub(super) config: &'a GatewayConfig,
 }
 
 impl Addresses<'_> {
-    fn own_set(&self) -> Result<(&String, &SetTopology), Refusal> {
-        let mut candidates = self
-            .topology
-            .sets
-            .iter()
-            .filter(|(name, set)| match &self.home.set {
-                Some(own) => own == *name,
-                None => self.home.cluster.is_none() || self.home.cluster == set.cluster,
-            });
+    fn served_set(&self) -> Result<(&String, &SetTopology), Refusal> {
+        let mut candidates =
+            self.topology
+                .sets
+                .iter()
+                .filter(|(name, set)| match &self.config.set {
+                    Some(served) => served == *name,
+                    None => self.config.cluster.is_none() || self.config.cluster == set.cluster,
+                });
         match (candidates.next(), candidates.next()) {
-            (Some(own), None) => Ok(own),
+            (Some(served), None) => Ok(served),
             (Some(_), Some(_)) => Err(Refusal::error(
                 "there are several broker sets: name the one of this proxy with its key gatewayBrokerName",
             )),
-            (None, _) => Err(Refusal::unavailable(match &self.home.set {
+            (None, _) => Err(Refusal::unavailable(match &self.config.set {
                 Some(name) => format!(
                     "the name servers do not know {name}, the set of this proxy (gatewayBrokerName)"
                 ),
@@ -55,12 +58,12 @@ impl Addresses<'_> {
         }
     }
 
-    /// The inner address of a target.
+    /// The internal address of a target.
     pub(super) fn resolve(&self, target: &Target) -> Result<String, Refusal> {
         if let Target::Selected(address) = target {
             return Ok(address.clone());
         }
-        let (name, set) = self.own_set()?;
+        let (name, set) = self.served_set()?;
         let master = set
             .members
             .get(&MASTER_ID)
@@ -86,11 +89,12 @@ impl Addresses<'_> {
         })
     }
 
-    /// The outer address of a set. An inner one in its place could lead the client to another cluster.
+    /// The address that clients dial for a broker set. Never falls back to an internal address, which in the client's
+    /// network could belong to another cluster.
     fn advertised(&self, name: &str) -> Result<&String, Refusal> {
-        let (own, _) = self.own_set()?;
+        let (served, _) = self.served_set()?;
         let address_of = |name: &str| {
-            let overridden = self.home.advertised.as_ref().filter(|_| name == own);
+            let overridden = self.config.advertised.as_ref().filter(|_| name == served);
             overridden.or_else(|| self.topology.sets.get(name)?.advertised.as_ref())
         };
         let address = address_of(name).ok_or_else(|| {
@@ -110,19 +114,24 @@ impl Addresses<'_> {
         }
     }
 
-    /// Why stock clients lack routes although the operator has advertised an address for them.
+    /// A health message if an address is advertised, but routes for remoting clients still cannot be rewritten.
     pub(super) fn problem(&self) -> Option<String> {
-        let own = match self.own_set() {
-            Ok((_, own)) => own,
-            Err(refusal) => return self.home.advertised.as_ref().map(|_| refusal.remark),
+        let served = match self.served_set() {
+            Ok((_, served)) => served,
+            Err(refusal) => return self.config.advertised.as_ref().map(|_| refusal.remark),
         };
-        self.home.advertised.as_ref().or(own.advertised.as_ref())?;
+        self.config
+            .advertised
+            .as_ref()
+            .or(served.advertised.as_ref())?;
         let sets = self.topology.sets.iter();
-        sets.filter(|(_, set)| set.cluster == own.cluster && set.members.contains_key(&MASTER_ID))
-            .find_map(|(name, _)| Some(self.advertised(name).err()?.remark))
+        sets.filter(|(_, set)| {
+            set.cluster == served.cluster && set.members.contains_key(&MASTER_ID)
+        })
+        .find_map(|(name, _)| Some(self.advertised(name).err()?.remark))
     }
 
-    /// The function that replaces the inner addresses in the body of a name server's answer, if it has any.
+    /// The function that rewrites a name server's answer to this request code. `None` if that answer has no addresses.
     pub(super) fn rewriter(code: i32) -> Option<Rewriter> {
         match code {
             request::GET_ROUTEINFO_BY_TOPIC => Some(rewrite_route),
@@ -132,8 +141,9 @@ impl Addresses<'_> {
         }
     }
 
-    /// The gateway stays master during an election, so a client's route never changes.
-    fn name_gateway(&self, set: &mut BrokerData) -> Result<&String, Refusal> {
+    /// Lists the set's gateway as its only member and its master, so that a client's route does not change in a
+    /// failover. Returns the gateway's address.
+    fn point_to_gateway(&self, set: &mut BrokerData) -> Result<&String, Refusal> {
         let address = self.advertised(&set.broker_name)?;
         set.broker_addrs = [(MASTER_ID, address.clone())].into();
         Ok(address)
@@ -144,15 +154,15 @@ type Rewriter = fn(&Addresses<'_>, &[u8]) -> Result<Vec<u8>, Refusal>;
 
 fn rewrite_route(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut route = TopicRouteData::from_json(body).map_err(unreadable)?;
-    let inner = std::mem::take(&mut route.filter_server_table);
+    let internal = std::mem::take(&mut route.filter_server_table);
     for set in &mut route.broker_datas {
         let mut filter_servers = set
             .broker_addrs
             .values()
-            .filter_map(|member| inner.get(member))
+            .filter_map(|member| internal.get(member))
             .flatten();
         let has_filter_server = filter_servers.next().is_some();
-        let gateway = addresses.name_gateway(set)?;
+        let gateway = addresses.point_to_gateway(set)?;
         if has_filter_server {
             route
                 .filter_server_table
@@ -165,21 +175,21 @@ fn rewrite_route(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refu
 /// Leaves out other clusters at the same name servers, which need not have gateways.
 fn rewrite_cluster(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut info = ClusterInfo::from_json(body).map_err(unreadable)?;
-    let (_, own) = addresses.own_set()?;
+    let (_, served) = addresses.served_set()?;
     info.cluster_addr_table
-        .retain(|name, _| Some(name) == own.cluster.as_ref());
+        .retain(|name, _| Some(name) == served.cluster.as_ref());
     info.broker_addr_table
-        .retain(|_, set| set.cluster == own.cluster);
+        .retain(|_, set| set.cluster == served.cluster);
     for set in info.broker_addr_table.values_mut() {
-        addresses.name_gateway(set)?;
+        addresses.point_to_gateway(set)?;
     }
     Ok(info.to_wire())
 }
 
 fn rewrite_topic_list(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut list = TopicList::from_json(body).map_err(unreadable)?;
-    let (own, _) = addresses.own_set()?;
-    list.broker_addr = Some(addresses.advertised(own)?.clone());
+    let (served, _) = addresses.served_set()?;
+    list.broker_addr = Some(addresses.advertised(served)?.clone());
     Ok(list.to_wire())
 }
 

@@ -1,4 +1,6 @@
-//! Opens a connection to a server for one client.
+//! Opens the gateway's connections to brokers, filter servers and name servers. The gateway relays remoting clients
+//! through the proxy's port. Each connection serves one client, and starts with `INTRODUCE_CLIENT`, which gives the
+//! server that client's address.
 
 use std::io;
 use std::sync::Arc;
@@ -15,14 +17,14 @@ use crate::gateway::addresses::Target;
 use crate::gateway::request::Refusal;
 use crate::gateway::shared::{ClientIdentity, Gateway};
 
-/// A connection whose server knows for which client it is.
+/// A connection to a server that has accepted the client's introduction.
 pub(super) struct ServerConnection {
     pub(super) address: String,
     pub(super) stream: FrameStream,
 }
 
 impl ServerConnection {
-    /// Only for a connection without other open requests.
+    /// Sends a request and takes the next frame as its answer, so no other request may be in flight.
     pub(super) async fn call(&mut self, request: &Bytes) -> Result<Command, Refusal> {
         self.stream.output.push(request);
         let answer = self
@@ -40,7 +42,7 @@ pub(super) fn unreachable(address: &str, cause: impl std::fmt::Display) -> Refus
     ))
 }
 
-/// Dials in the name of one client.
+/// Dials servers on behalf of one client.
 #[derive(Clone)]
 pub(super) struct ClientDialer {
     pub(super) gateway: Arc<Gateway>,
@@ -48,7 +50,8 @@ pub(super) struct ClientDialer {
 }
 
 impl ClientDialer {
-    /// A server that does not accept the introduction gets no frame, because it would give the client the rights of the gateway's address.
+    /// Connects and introduces the client. Fails if the server refuses the introduction, because that server would give
+    /// the client the rights of the gateway's address.
     pub(super) async fn dial(&self, address: &str) -> Result<ServerConnection, Refusal> {
         let mut connection = ServerConnection {
             address: address.to_owned(),
@@ -115,7 +118,7 @@ impl ClientDialer {
             .map_err(|elapsed| unreachable(address, elapsed))?
     }
 
-    /// Keeps trying for the time of an election.
+    /// Dials the current address of `target`. Retries until `failover_wait` has passed, to ride out a master election.
     pub(super) async fn dial_target(self, target: Target) -> Result<ServerConnection, Refusal> {
         let gateway = &self.gateway;
         let mut failure = Refusal::unavailable("the gateway gets no answer from its broker set");
@@ -134,11 +137,11 @@ impl ClientDialer {
                         Err(refusal) if refusal.code == response::SERVICE_NOT_AVAILABLE => failure = refusal,
                         outcome => return outcome,
                     },
-                    // A machine that has vanished does not even refuse the connection.
+                    // Start over if the topology changes, because connecting to a vanished machine hangs.
                     _ = changes.changed() => {}
                 }
                 sleep(gateway.timings.retry_pause).await;
-                topology = gateway.topology.last();
+                topology = gateway.topology.cached();
             }
         };
         let outcome = timeout(gateway.timings.hold, attempts).await;

@@ -1,5 +1,6 @@
-//! The gateway relays the classic protocol, so that its clients need only the proxy's address. Each client has its own connections to
-//! the servers, which get its frames unchanged and check all its rights.
+//! The gateway relays RocketMQ's classic remoting protocol through the proxy's port, so that remoting clients need only
+//! the proxy's address. Each client has its own connections to the servers, which get its frames unchanged and check
+//! all its rights.
 //!
 //! Reading path: `request` decides where a frame goes, `upstream` carries it there, and `relay` drives one client's connection.
 

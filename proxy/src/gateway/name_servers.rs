@@ -1,4 +1,5 @@
-//! Passes one client's requests to the name servers, one at a time.
+//! The part of the remoting gateway that forwards one client's name-server requests, one at a time. A read goes to any
+//! name server, and a change to all of them. Broker addresses in the answers are replaced by gateway addresses.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -22,16 +23,16 @@ use crate::gateway::topology::no_name_server;
 /// The limit for one request, and the size of the queue at which the client is no longer read.
 const MAX_BYTES: usize = 64 << 10;
 
-pub(super) struct NameServers {
+pub(super) struct NameServerRelay {
     dialer: ClientDialer,
     queue: VecDeque<(Request, Bytes)>,
     queued_bytes: usize,
-    /// The call takes the connection, and gives it back with its answer.
+    /// The idle connection. The call in flight takes it, and returns it with the answer.
     connection: Option<ServerConnection>,
     call: Option<BoxFuture<'static, (Option<ServerConnection>, Command)>>,
 }
 
-impl NameServers {
+impl NameServerRelay {
     pub(super) fn new(dialer: ClientDialer) -> Self {
         Self {
             dialer,
@@ -44,7 +45,7 @@ impl NameServers {
 
     pub(super) fn push(&mut self, request: Request, frame: &Bytes) -> Result<(), Refusal> {
         if request.id.oneway || frame.len() > MAX_BYTES {
-            return Err(Refusal::needs_inner_address(&format!(
+            return Err(Refusal::needs_internal_address(&format!(
                 "{} as a one-way request or with more than {MAX_BYTES} bytes",
                 request.name()
             )));
@@ -81,7 +82,7 @@ impl NameServers {
                 return;
             };
             self.queued_bytes -= frame.len();
-            let call = Call {
+            let call = NameServerCall {
                 dialer: self.dialer.clone(),
                 request,
                 frame,
@@ -91,13 +92,13 @@ impl NameServers {
     }
 }
 
-struct Call {
+struct NameServerCall {
     dialer: ClientDialer,
     request: Request,
     frame: Bytes,
 }
 
-impl Call {
+impl NameServerCall {
     async fn run(
         self,
         mut connection: Option<ServerConnection>,
@@ -105,9 +106,9 @@ impl Call {
         let gateway = &self.dialer.gateway;
         let outcome = async {
             if Trait::Changes.applies_to(self.request.code) {
-                self.ask_all().await
+                self.call_all().await
             } else {
-                self.rewrite(self.ask_any(&mut connection).await?).await
+                self.rewrite(self.call_any(&mut connection).await?).await
             }
         };
         let answer = outcome.await.unwrap_or_else(|refusal| {
@@ -121,15 +122,17 @@ impl Call {
         )
     }
 
-    /// The client takes the gateway for the only name server, and name servers do not copy changes from each other.
-    async fn ask_all(&self) -> Result<Command, Refusal> {
+    /// Sends a change to every name server, because the client sees only the gateway, and name servers do not copy
+    /// changes from each other.
+    async fn call_all(&self) -> Result<Command, Refusal> {
         let gateway = &self.dialer.gateway;
         let calls = gateway
             .topology
             .name_servers
             .iter()
             .map(|address| async move {
-                let outcome = timeout(gateway.timings.hold, self.ask(address, &mut None)).await;
+                let outcome =
+                    timeout(gateway.timings.hold, self.call_one(address, &mut None)).await;
                 outcome.map_err(|elapsed| unreachable(address, elapsed))?
             });
         let answers: Result<Vec<_>, Refusal> = join_all(calls).await.into_iter().collect();
@@ -145,7 +148,10 @@ impl Call {
         Ok(answers.swap_remove(failed.unwrap_or(0)))
     }
 
-    async fn ask_any(&self, connection: &mut Option<ServerConnection>) -> Result<Command, Refusal> {
+    async fn call_any(
+        &self,
+        connection: &mut Option<ServerConnection>,
+    ) -> Result<Command, Refusal> {
         let gateway = &self.dialer.gateway;
         let mut cause = String::new();
         let mut addresses = gateway.topology.name_servers_in_order().peekable();
@@ -154,7 +160,7 @@ impl Call {
                 Some(_) => gateway.timings.name_server_answer,
                 None => gateway.timings.probe_answer,
             };
-            cause = match timeout(time, self.ask(address, connection)).await {
+            cause = match timeout(time, self.call_one(address, connection)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(refusal)) => refusal.remark,
                 Err(elapsed) => unreachable(address, elapsed).remark,
@@ -163,22 +169,22 @@ impl Call {
         Err(no_name_server(&cause))
     }
 
-    /// Leaves a connection in `kept` only if no answer is outstanding on it.
-    async fn ask(
+    /// Sends the request to one name server. Leaves a connection in `cached` only if no answer is outstanding on it.
+    async fn call_one(
         &self,
         address: &str,
-        kept: &mut Option<ServerConnection>,
+        cached: &mut Option<ServerConnection>,
     ) -> Result<Command, Refusal> {
-        // The name server may have closed the kept connection while it was idle.
-        if let Some(mut connection) = kept.take().filter(|kept| kept.address == address)
+        // On failure dial again: the name server may have closed the idle connection.
+        if let Some(mut connection) = cached.take().filter(|cached| cached.address == address)
             && let Ok(answer) = connection.call(&self.frame).await
         {
-            *kept = Some(connection);
+            *cached = Some(connection);
             return Ok(answer);
         }
         let mut connection = self.dialer.dial(address).await?;
         let answer = connection.call(&self.frame).await?;
-        *kept = Some(connection);
+        *cached = Some(connection);
         Ok(answer)
     }
 

@@ -1,7 +1,9 @@
-//! Serves one client's connection, from its first frame to its reset.
+//! The gateway's loop for one remoting client: relays frames between the client and a master, a filter server and the
+//! name servers.
 //!
-//! The Java client of 4.9 gives up its open requests only at a reset, and the Go client not even then: both wait for their timeouts.
-//! So the relay answers what is open, and resets a connection at a moment when no request is on its way.
+//! The connection ends with a TCP reset. RocketMQ's Java client 4.9 fails its in-flight requests only on a reset, and
+//! the Go client not even then; otherwise they wait for their timeouts. So the relay first answers all requests in
+//! flight, and resets at a quiet moment, when no request is on its way.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,19 +21,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::gateway::addresses::Target;
 use crate::gateway::dial::ClientDialer;
-use crate::gateway::name_servers::NameServers;
+use crate::gateway::name_servers::NameServerRelay;
 use crate::gateway::request::{ClientFrame, Destination, Refusal, Request, classify};
 use crate::gateway::shared::{ClientIdentity, Gateway};
-use crate::gateway::upstream::{Ended, Upstream};
+use crate::gateway::upstream::{EndReason, Upstream};
 
-/// Serves a connection until it ends. With an `objection`, the client only learns why it is not served.
+/// Serves a connection until it ends. If `refusal_reason` is set, refuses the first request with it and closes.
 pub(crate) async fn serve(
     gateway: Arc<Gateway>,
     client: ClientIdentity,
     stream: FrameStream,
-    objection: Option<String>,
+    refusal_reason: Option<String>,
 ) {
-    let _counted = gateway.stats.connections.clone();
+    let _connection_guard = gateway.stats.connections.clone();
     stream.reset_on_drop();
     let mut relay = Relay::new(
         ClientDialer {
@@ -40,7 +42,7 @@ pub(crate) async fn serve(
         },
         stream,
     );
-    match relay.start(objection).await {
+    match relay.start(refusal_reason).await {
         Ok(Start::Accepted) => relay.run().await,
         Ok(Start::Refused) => {
             let _ = timeout(gateway.timings.short_request, relay.client.close()).await;
@@ -57,11 +59,11 @@ enum Start {
     Refused,
 }
 
-/// How the relay treats its client. A stop goes through these in order, until it finds a quiet moment.
+/// How the relay treats its client. A shutdown goes through these modes in order, until the connection is quiet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flow {
+enum RelayMode {
     Open,
-    /// Answers leave only with the reset, so that a client which sends after each answer falls silent.
+    /// Answers are buffered until just before the reset, so that a client which sends after each answer falls silent.
     WithholdingAnswers,
     NotReading,
 }
@@ -87,8 +89,8 @@ struct Relay {
     /// To the master, or to the server that the client has selected.
     primary: Upstream,
     filter_server: Upstream,
-    name_servers: NameServers,
-    flow: Flow,
+    name_servers: NameServerRelay,
+    mode: RelayMode,
     frames_read: u64,
 }
 
@@ -98,14 +100,14 @@ impl Relay {
             client,
             primary: Upstream::new(dialer.clone(), Target::Master),
             filter_server: Upstream::new(dialer.clone(), Target::FilterServer),
-            name_servers: NameServers::new(dialer.clone()),
+            name_servers: NameServerRelay::new(dialer.clone()),
             dialer,
-            flow: Flow::Open,
+            mode: RelayMode::Open,
             frames_read: 0,
         }
     }
 
-    async fn start(&mut self, objection: Option<String>) -> io::Result<Start> {
+    async fn start(&mut self, refusal_reason: Option<String>) -> io::Result<Start> {
         let gateway = self.dialer.gateway.clone();
         let frame = tokio::select! {
             biased;
@@ -113,8 +115,8 @@ impl Relay {
             () = gateway.stopping.cancelled() => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
         let first = frame::parse(frame.clone()).map_err(invalid)?;
-        let outcome = match objection {
-            Some(objection) => Err(Refusal::unavailable(objection)),
+        let outcome = match refusal_reason {
+            Some(refusal_reason) => Err(Refusal::unavailable(refusal_reason)),
             None if first.code == request::SELECT_SERVER => self.select_server(&first).await,
             None => return self.dispatch(&frame).map(|()| Start::Accepted),
         };
@@ -144,7 +146,8 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // A reset makes clients send their heartbeats at once. That is not worth a failed send of a busy client.
+                    // A reset makes the client send a heartbeat at once, which the new server needs. A busy client is
+                    // not reset, because a send could fail.
                     let Event::ServerChanged = event else { break };
                     if timeout(timings.short_request, self.until_quiet()).await.is_ok() {
                         break;
@@ -160,7 +163,7 @@ impl Relay {
                     tick.set(sleep(timings.short_request));
                 }
                 () = gateway.stopping.cancelled() => {
-                    let _ = timeout(gateway.shutdown_time, self.wind_down()).await;
+                    let _ = timeout(gateway.shutdown_time, self.drain_for_shutdown()).await;
                     break;
                 }
             }
@@ -170,26 +173,28 @@ impl Relay {
 
     fn follow_topology(&mut self) {
         let gateway = &self.dialer.gateway;
-        if let Ok(topology) = gateway.topology.last() {
-            self.primary.follow(&gateway.addresses(&topology));
-            self.filter_server.follow(&gateway.addresses(&topology));
+        if let Ok(topology) = gateway.topology.cached() {
+            self.primary.follow_topology(&gateway.addresses(&topology));
+            self.filter_server
+                .follow_topology(&gateway.addresses(&topology));
         }
     }
 
-    async fn wind_down(&mut self) {
+    async fn drain_for_shutdown(&mut self) {
         let stage = self.dialer.gateway.timings.stop_stage;
-        for next in [Flow::WithholdingAnswers, Flow::NotReading] {
+        for next in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
             self.primary.end_long_polls();
             self.filter_server.end_long_polls();
             if timeout(stage, self.until_quiet()).await.is_ok() {
                 return;
             }
-            self.flow = next;
+            self.mode = next;
         }
         self.until_quiet().await;
     }
 
-    /// Relays until nothing is open and nothing has happened for a moment, or until the connection has to end anyway.
+    /// Relays until no request is in flight and there has been no traffic for a moment, or until the connection has to
+    /// end anyway.
     async fn until_quiet(&mut self) {
         loop {
             let before = self.activity();
@@ -208,7 +213,7 @@ impl Relay {
 
     /// Writes the last answers, and the last one-way requests of a client that has left.
     async fn flush(&mut self) {
-        self.flow = Flow::NotReading;
+        self.mode = RelayMode::NotReading;
         poll_fn(|cx| {
             while self.poll(cx).is_ready() {}
             if self.primary.has_written_all() {
@@ -232,7 +237,7 @@ impl Relay {
     }
 
     fn may_read(&self) -> bool {
-        self.flow != Flow::NotReading
+        self.mode != RelayMode::NotReading
             && !self.client.output.is_congested()
             && !self.primary.is_congested()
             && !self.filter_server.is_congested()
@@ -252,17 +257,17 @@ impl Relay {
             for upstream in [&mut self.primary, &mut self.filter_server] {
                 match upstream.poll(cx, to_client) {
                     Poll::Pending => {}
-                    Poll::Ready(Ended::Lost) if upstream.is_selected() => {
+                    Poll::Ready(EndReason::Lost) if upstream.is_selected() => {
                         return Poll::Ready(Event::SelectedServerLost);
                     }
                     Poll::Ready(ended) => {
-                        upstream.refuse_open(ended, to_client);
+                        upstream.refuse_in_flight(ended, to_client);
                         return Poll::Ready(Event::ServerChanged);
                     }
                 }
             }
             let has_answers = !to_client.is_empty();
-            let may_write = self.flow != Flow::WithholdingAnswers || to_client.is_congested();
+            let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
             // A source that was paused has registered no waker.
             let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
@@ -272,7 +277,7 @@ impl Relay {
         }
     }
 
-    /// `Ready(Ok)`: reading has to pause.
+    /// Reads and dispatches the client's frames. Returns `Ready(Ok)` when backpressure or a shutdown pauses reading.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.may_read() {
             let frame = std::task::ready!(self.client.poll_frame(cx))?;
@@ -315,7 +320,7 @@ impl Relay {
             Destination::Master => self.primary.push(request, frame),
             Destination::FilterServer => self.filter_server.push(request, frame),
             Destination::NameServers => self.name_servers.push(request, frame)?,
-            Destination::Ambiguous => return Err(Refusal::needs_inner_address(request.name())),
+            Destination::Ambiguous => return Err(Refusal::needs_internal_address(request.name())),
         }
         Ok(())
     }

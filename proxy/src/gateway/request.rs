@@ -1,4 +1,5 @@
-//! Decides from its header where a client's frame goes.
+//! Classifies the frames that a remoting client sends to the proxy's gateway: each request goes to the master, a filter
+//! server or the name servers, or is refused.
 
 use bytes::Bytes;
 use minimq_protocol::code::{request, response};
@@ -10,10 +11,11 @@ use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, FrameError, RequestId, frame};
 
-/// With these fields a server speaks for a client. A broker might believe them because they come from the gateway's address.
-const FIELDS_OF_SERVERS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
+/// Fields with which a server acts on behalf of a client. Clients must not send them, because a broker might trust them
+/// from the gateway's address.
+const SERVER_ONLY_FIELDS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
 
-/// The gateway's own answer to a request.
+/// An error answer that the gateway itself sends.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {
     pub(super) code: i32,
@@ -30,12 +32,12 @@ impl Refusal {
         }
     }
 
-    /// An operator has to act.
+    /// A permanent failure, which an operator has to fix.
     pub(super) fn error(remark: impl Into<String>) -> Self {
         Self::new(response::SYSTEM_ERROR, remark)
     }
 
-    /// Clients try again.
+    /// A temporary failure, which clients retry.
     pub(super) fn unavailable(remark: impl Into<String>) -> Self {
         Self::new(response::SERVICE_NOT_AVAILABLE, remark)
     }
@@ -47,7 +49,7 @@ impl Refusal {
         }
     }
 
-    pub(super) fn needs_inner_address(what: &str) -> Self {
+    pub(super) fn needs_internal_address(what: &str) -> Self {
         Self::new(
             response::NO_PERMISSION,
             format!(
@@ -88,8 +90,9 @@ impl Request {
         Trait::LongPoll.applies_to(self.code)
     }
 
-    /// A stock consumer takes any refusal of its query for "no offset", and skips to the end of the queue.
-    pub(super) fn takes_refusal(self) -> bool {
+    /// False for one-way requests and for offset queries. RocketMQ's consumer takes any refusal of that query for "no
+    /// offset", and skips to the end of the queue.
+    pub(super) fn should_send_refusal(self) -> bool {
         !self.id.oneway && self.code != request::QUERY_CONSUMER_OFFSET
     }
 }
@@ -124,14 +127,14 @@ pub(super) fn classify(frame: &Bytes) -> Result<ClientFrame, FrameError> {
         return Ok(ClientFrame::Response);
     }
     let request = Request::of(&command);
-    Ok(match check(request, &command) {
+    Ok(match check_allowed(request, &command) {
         Ok(()) => ClientFrame::Request(request, destination(request.code, &command)),
         Err(refusal) => ClientFrame::Forbidden(request, refusal),
     })
 }
 
-fn check(request: Request, command: &Command) -> Result<(), Refusal> {
-    // A later release may give an unknown code to its servers.
+fn check_allowed(request: Request, command: &Command) -> Result<(), Refusal> {
+    // Refuse unknown codes, because a later release may use them for server-only requests.
     if request::name(request.code).is_none() {
         let remark = format!(" request type {} not supported", request.code);
         return Err(Refusal::new(response::REQUEST_CODE_NOT_SUPPORTED, remark));
@@ -142,14 +145,14 @@ fn check(request: Request, command: &Command) -> Result<(), Refusal> {
         ));
     }
     if Trait::ServersOnly.applies_to(request.code) {
-        return Err(Refusal::needs_inner_address(request.name()));
+        return Err(Refusal::needs_internal_address(request.name()));
     }
     match command
         .ext
         .iter()
-        .find(|(name, _)| FIELDS_OF_SERVERS.contains(name))
+        .find(|(name, _)| SERVER_ONLY_FIELDS.contains(name))
     {
-        Some((name, _)) => Err(Refusal::needs_inner_address(&format!(
+        Some((name, _)) => Err(Refusal::needs_internal_address(&format!(
             "a request with the field {name}"
         ))),
         None => Ok(()),

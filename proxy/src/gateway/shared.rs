@@ -1,4 +1,5 @@
-//! What all connections of a gateway share.
+//! The state shared by all connections of the gateway, which relays RocketMQ's remoting protocol from the proxy's port
+//! to brokers and name servers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::ProxyConfig;
-use crate::gateway::addresses::{Addresses, Home};
+use crate::gateway::addresses::{Addresses, GatewayConfig};
 use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::TopologyWatch;
 use crate::timings::Timings;
 
-/// What the port has found out about a client.
+/// The client's address and TLS status, as determined when its connection was accepted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientIdentity {
     pub(crate) address: SocketAddr,
@@ -27,7 +28,7 @@ pub(crate) struct ClientIdentity {
 
 #[derive(Default)]
 pub(crate) struct Stats {
-    /// Each connection has a clone.
+    /// Counts connections by its reference count: each connection holds a clone.
     pub(super) connections: Arc<()>,
     pub(crate) requests: AtomicU64,
     pub(crate) refusals: AtomicU64,
@@ -40,9 +41,9 @@ impl Stats {
 }
 
 pub(crate) struct Gateway {
-    home: Home,
+    config: GatewayConfig,
     pub(super) topology: TopologyWatch,
-    /// Has the TLS settings towards servers.
+    /// Provides the TLS settings for connections to servers.
     pub(super) client: Client,
     pub(super) local_brokers: Option<Dialer>,
     pub(super) timings: Timings,
@@ -51,12 +52,12 @@ pub(crate) struct Gateway {
     pub(super) shutdown_time: Duration,
     pub(crate) budget: FrameBudget,
     pub(crate) stats: Stats,
-    warned: Mutex<Option<Instant>>,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 impl Gateway {
     pub(crate) fn new(
-        keys: &ProxyConfig,
+        settings: &ProxyConfig,
         port: u16,
         name_servers: Vec<String>,
         local_brokers: Option<Dialer>,
@@ -64,58 +65,58 @@ impl Gateway {
         stopping: CancellationToken,
     ) -> Result<Self, TlsError> {
         let client = Client::new(ClientConfig {
-            tls: keys.client_tls(),
+            tls: settings.client_tls(),
             ..ClientConfig::default()
         })?;
         Ok(Self {
-            home: Home {
-                set: keys.gateway_set.clone(),
-                cluster: keys.cluster_name.clone(),
-                advertised: keys.advertised_with(port),
+            config: GatewayConfig {
+                set: settings.gateway_set.clone(),
+                cluster: settings.cluster_name.clone(),
+                advertised: settings.advertised_with(port),
             },
             topology: TopologyWatch::new(client.clone(), name_servers, timings),
             client,
             local_brokers,
             timings,
             stopping,
-            shutdown_time: Duration::from_secs(keys.grpc.shutdown_s),
+            shutdown_time: Duration::from_secs(settings.grpc.shutdown_s),
             budget: FrameBudget::new(
-                usize::try_from(keys.grpc.max_pending_bytes.0).unwrap_or(usize::MAX),
+                usize::try_from(settings.grpc.max_pending_bytes.0).unwrap_or(usize::MAX),
             ),
             stats: Stats::default(),
-            warned: Mutex::default(),
+            last_warning: Mutex::default(),
         })
     }
 
     pub(crate) async fn follow_topology(self: Arc<Self>) {
         self.stopping
-            .run_until_cancelled(self.topology.follow())
+            .run_until_cancelled(self.topology.poll_forever())
             .await;
     }
 
     pub(super) fn addresses<'a>(&'a self, topology: &'a Topology) -> Addresses<'a> {
         Addresses {
             topology,
-            home: &self.home,
+            config: &self.config,
         }
     }
 
-    /// See [`Addresses::problem`].
+    /// A health message if the advertised addresses do not allow routes for remoting clients.
     pub(crate) fn problem(&self) -> Option<String> {
-        let topology = self.topology.last().ok()?;
+        let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()
     }
 
     pub(super) fn refuse(&self, request: Request, refusal: &Refusal, to_client: &mut FrameQueue) {
         self.stats.refusals.fetch_add(1, Ordering::Relaxed);
-        if request.takes_refusal() {
+        if request.should_send_refusal() {
             to_client.push(&refusal.to_answer(request.id).to_frame());
         }
     }
 
-    /// Stock clients hide most remarks, so the operator needs them in the log.
+    /// Logs a refusal, rate-limited. RocketMQ's clients hide most error texts, so the operator needs them in the log.
     pub(super) fn warn(&self, client: ClientIdentity, cause: &str) {
-        if is_due(&self.warned, self.timings.report) {
+        if is_due(&self.last_warning, self.timings.report) {
             tracing::warn!(peer = %client.address, "the gateway cannot serve a client: {cause}");
         }
     }

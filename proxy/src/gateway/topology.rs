@@ -1,4 +1,5 @@
-//! Follows which servers the cluster has, and which brokers are masters.
+//! Polls the name servers for the cluster's topology (its servers, and which brokers are masters), so that the proxy's
+//! remoting gateway knows where to relay requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +15,7 @@ use crate::gateway::request::Refusal;
 use crate::timings::Timings;
 
 /// The last topology, or why there has been none yet.
-pub(super) type Known = Result<Arc<Topology>, String>;
+pub(super) type TopologyResult = Result<Arc<Topology>, String>;
 
 pub(super) struct TopologyWatch {
     client: Client,
@@ -22,8 +23,8 @@ pub(super) struct TopologyWatch {
     /// The index of the name server to ask first.
     preferred: AtomicUsize,
     /// When the last complete fetch began. Locked during a fetch.
-    fetched: Mutex<Option<Instant>>,
-    known: watch::Sender<Known>,
+    last_fetch_start: Mutex<Option<Instant>>,
+    latest: watch::Sender<TopologyResult>,
     timings: Timings,
 }
 
@@ -33,32 +34,32 @@ impl TopologyWatch {
             client,
             preferred: AtomicUsize::new(fastrand::usize(..name_servers.len())),
             name_servers,
-            fetched: Mutex::default(),
-            known: watch::Sender::new(Err("none has answered yet".to_owned())),
+            last_fetch_start: Mutex::default(),
+            latest: watch::Sender::new(Err("none has answered yet".to_owned())),
             timings,
         }
     }
 
     /// While a receiver exists, the topology is fetched often.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Known> {
-        self.known.subscribe()
+    pub(super) fn subscribe(&self) -> watch::Receiver<TopologyResult> {
+        self.latest.subscribe()
     }
 
-    /// Still holds while no name server answers.
-    pub(super) fn last(&self) -> Result<Arc<Topology>, Refusal> {
-        let known = self.known.borrow().clone();
-        known.map_err(|cause| no_name_server(&cause))
+    /// The last fetched topology. It stays in use while no name server answers.
+    pub(super) fn cached(&self) -> Result<Arc<Topology>, Refusal> {
+        let latest = self.latest.borrow().clone();
+        latest.map_err(|cause| no_name_server(&cause))
     }
 
-    /// Asks a name server, but does not wait long for a silent one. Concurrent callers share a fetch.
+    /// Fetches the topology, and falls back to the cached one after a short timeout. Concurrent callers share a fetch.
     pub(super) async fn fresh(&self) -> Result<Arc<Topology>, Refusal> {
-        let time = if self.last().is_ok() {
+        let time = if self.cached().is_ok() {
             self.timings.topology_poll
         } else {
             self.timings.hold
         };
         let _ = timeout(time, self.fetch()).await;
-        self.last()
+        self.cached()
     }
 
     /// All name servers, beginning with the one that has answered last.
@@ -69,11 +70,11 @@ impl TopologyWatch {
         first.iter().chain(later)
     }
 
-    pub(super) async fn follow(&self) {
+    pub(super) async fn poll_forever(&self) {
         let mut last = Instant::now();
         loop {
             sleep(self.timings.topology_poll).await;
-            if self.known.receiver_count() > 0 || last.elapsed() >= self.timings.route_refresh {
+            if self.latest.receiver_count() > 0 || last.elapsed() >= self.timings.route_refresh {
                 self.fetch().await;
                 last = Instant::now();
             }
@@ -82,21 +83,21 @@ impl TopologyWatch {
 
     async fn fetch(&self) {
         let called = Instant::now();
-        let mut fetched = self.fetched.lock().await;
-        if fetched.is_some_and(|at| at > called) {
+        let mut last_fetch_start = self.last_fetch_start.lock().await;
+        if last_fetch_start.is_some_and(|at| at > called) {
             return;
         }
         let started = Instant::now();
         for _ in 0..self.name_servers.len() {
             let index = self.preferred.load(Ordering::Relaxed);
-            let answer = self.ask(&self.name_servers[index]).await;
+            let answer = self.fetch_from(&self.name_servers[index]).await;
             let is_reliable = answer.as_ref().is_ok_and(|topology| !topology.is_in_doubt);
-            self.known.send_if_modified(|known| {
-                let is_news = (is_reliable || known.is_err()) && *known != answer;
-                if is_news {
-                    *known = answer;
+            self.latest.send_if_modified(|latest| {
+                let has_changed = (is_reliable || latest.is_err()) && *latest != answer;
+                if has_changed {
+                    *latest = answer;
                 }
-                is_news
+                has_changed
             });
             if is_reliable {
                 break;
@@ -104,10 +105,10 @@ impl TopologyWatch {
             self.preferred
                 .store((index + 1) % self.name_servers.len(), Ordering::Relaxed);
         }
-        *fetched = Some(started);
+        *last_fetch_start = Some(started);
     }
 
-    async fn ask(&self, name_server: &str) -> Known {
+    async fn fetch_from(&self, name_server: &str) -> TopologyResult {
         let request = Command::request(request::GET_TOPOLOGY);
         let call = self
             .client

@@ -1,4 +1,5 @@
-//! One client's way to a broker or filter server. It connects on demand, and knows which requests are open.
+//! The gateway's connection to a broker or filter server for one relayed remoting client. It connects on demand, queues
+//! requests meanwhile, and tracks the requests in flight, so that they can be refused if the connection ends.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -16,21 +17,21 @@ use crate::gateway::addresses::{Addresses, Target};
 use crate::gateway::dial::{ClientDialer, ServerConnection};
 use crate::gateway::request::{Refusal, Request};
 
-/// As many as a broker takes from one connection.
-const MAX_OPEN_REQUESTS: usize = 65_536;
+/// Equals a broker's limit for one connection.
+const MAX_IN_FLIGHT: usize = 65_536;
 
 enum State {
     Disconnected,
     Connecting(BoxFuture<'static, Result<ServerConnection, Refusal>>),
     Connected(ServerConnection),
-    /// The connection takes no more requests, and ends when only long polls are open. New requests are held meanwhile, so that no send
-    /// overtakes an earlier one.
+    /// The connection takes no more requests, and ends when only long polls are in flight or the timer expires. New
+    /// requests are queued meanwhile, so that no send overtakes an earlier one.
     Retiring(ServerConnection, Pin<Box<Sleep>>),
 }
 
 /// Why a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum EndReason {
     Lost,
     Retired,
 }
@@ -40,21 +41,21 @@ pub(super) struct Upstream {
     target: Target,
     state: State,
     /// The requests that wait for a connection, and their frames.
-    held: Vec<Request>,
-    held_frames: FrameQueue,
-    /// The requests that the server has yet to answer, by opaque.
-    open: HashMap<i32, Request>,
+    queued: Vec<Request>,
+    queued_frames: FrameQueue,
+    /// The requests that the server has yet to answer, by request id (`opaque`).
+    in_flight: HashMap<i32, Request>,
 }
 
 impl Upstream {
     pub(super) fn new(dialer: ClientDialer, target: Target) -> Self {
         Self {
-            held_frames: FrameQueue::new(&dialer.gateway.budget),
+            queued_frames: FrameQueue::new(&dialer.gateway.budget),
             dialer,
             target,
             state: State::Disconnected,
-            held: Vec::new(),
-            open: HashMap::new(),
+            queued: Vec::new(),
+            in_flight: HashMap::new(),
         }
     }
 
@@ -72,18 +73,18 @@ impl Upstream {
             connection.stream.output.push(frame);
             self.expect_answer(request);
         } else {
-            self.held_frames.push(frame);
-            self.held.push(request);
+            self.queued_frames.push(frame);
+            self.queued.push(request);
         }
     }
 
     fn expect_answer(&mut self, request: Request) {
         if !request.id.oneway {
-            self.open.insert(request.id.opaque, request);
+            self.in_flight.insert(request.id.opaque, request);
         }
     }
 
-    /// Without a connection, nobody waits for the response any more.
+    /// Forwards the client's response to a request of the server. Drops it if that connection is gone.
     pub(super) fn push_response(&mut self, frame: &Bytes) {
         if let State::Connected(connection) | State::Retiring(connection, _) = &mut self.state {
             connection.stream.output.push(frame);
@@ -100,21 +101,22 @@ impl Upstream {
     }
 
     pub(super) fn is_congested(&self) -> bool {
-        self.open.len() >= MAX_OPEN_REQUESTS
-            || self.held_frames.is_congested()
+        self.in_flight.len() >= MAX_IN_FLIGHT
+            || self.queued_frames.is_congested()
             || self.output().is_some_and(FrameQueue::is_congested)
     }
 
     pub(super) fn has_written_all(&self) -> bool {
-        self.held.is_empty() && self.output().is_none_or(FrameQueue::is_empty)
+        self.queued.is_empty() && self.output().is_none_or(FrameQueue::is_empty)
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.open.is_empty() && self.has_written_all()
+        self.in_flight.is_empty() && self.has_written_all()
     }
 
-    /// Leaves a server that is no longer the target. While no other one is known, the connection may well be good.
-    pub(super) fn follow(&mut self, addresses: &Addresses<'_>) {
+    /// Retires the connection if the target has moved to another address. Keeps it while the target has no known
+    /// address, since it may still work.
+    pub(super) fn follow_topology(&mut self, addresses: &Addresses<'_>) {
         if let State::Connected(connection) = &self.state
             && addresses
                 .resolve(&self.target)
@@ -124,9 +126,14 @@ impl Upstream {
         }
     }
 
-    /// Only the end of their connection takes long polls back from a server, which would otherwise still give them messages.
+    /// Retires the connection if it has long polls. Closing is the only way to cancel them, and the server would
+    /// otherwise still deliver messages to them.
     pub(super) fn end_long_polls(&mut self) {
-        if self.open.values().any(|request| request.is_long_poll()) {
+        if self
+            .in_flight
+            .values()
+            .any(|request| request.is_long_poll())
+        {
             self.retire(self.dialer.gateway.shutdown_time);
         }
     }
@@ -138,8 +145,13 @@ impl Upstream {
         };
     }
 
-    /// Moves frames in both directions. After an end, the caller has to [answer the open requests](Self::refuse_open), or to reset the client.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) -> Poll<Ended> {
+    /// Moves frames in both directions. When the connection ends, the caller must call `refuse_in_flight` or reset the
+    /// client's connection.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        to_client: &mut FrameQueue,
+    ) -> Poll<EndReason> {
         self.poll_connect(cx, to_client);
         let (State::Connected(connection) | State::Retiring(connection, _)) = &mut self.state
         else {
@@ -152,32 +164,35 @@ impl Upstream {
             let Ok((Ok(command), frame)) = read.map(|frame| (frame::parse(frame.clone()), frame))
             else {
                 self.state = State::Disconnected;
-                return Poll::Ready(Ended::Lost);
+                return Poll::Ready(EndReason::Lost);
             };
             if command.is_response() {
-                self.open.remove(&command.opaque);
+                self.in_flight.remove(&command.opaque);
             }
             to_client.push(&frame);
         }
         if let State::Retiring(connection, deadline) = &mut self.state {
             if connection.stream.output.is_empty()
-                && self.open.values().all(|request| request.is_long_poll())
+                && self
+                    .in_flight
+                    .values()
+                    .all(|request| request.is_long_poll())
             {
                 tokio::spawn(self.close());
-                return Poll::Ready(Ended::Retired);
+                return Poll::Ready(EndReason::Retired);
             }
             if deadline.poll_unpin(cx).is_ready() {
                 // A former master that comes back must not get sends that the client has long since repeated.
                 connection.stream.reset_on_drop();
                 self.state = State::Disconnected;
-                return Poll::Ready(Ended::Lost);
+                return Poll::Ready(EndReason::Lost);
             }
         }
         Poll::Pending
     }
 
     fn poll_connect(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) {
-        if matches!(self.state, State::Disconnected) && !self.held.is_empty() {
+        if matches!(self.state, State::Disconnected) && !self.queued.is_empty() {
             self.state =
                 State::Connecting(self.dialer.clone().dial_target(self.target.clone()).boxed());
         }
@@ -187,37 +202,37 @@ impl Upstream {
         match connecting.poll_unpin(cx) {
             Poll::Pending => {}
             Poll::Ready(Ok(mut connection)) => {
-                connection.stream.output.append(&mut self.held_frames);
+                connection.stream.output.append(&mut self.queued_frames);
                 self.state = State::Connected(connection);
-                for request in std::mem::take(&mut self.held) {
+                for request in std::mem::take(&mut self.queued) {
                     self.expect_answer(request);
                 }
             }
             Poll::Ready(Err(refusal)) => {
                 self.state = State::Disconnected;
-                self.held_frames.clear();
-                for request in std::mem::take(&mut self.held) {
+                self.queued_frames.clear();
+                for request in std::mem::take(&mut self.queued) {
                     self.dialer.gateway.refuse(request, &refusal, to_client);
                 }
             }
         }
     }
 
-    pub(super) fn refuse_open(&mut self, ended: Ended, to_client: &mut FrameQueue) {
+    pub(super) fn refuse_in_flight(&mut self, ended: EndReason, to_client: &mut FrameQueue) {
         let gateway = &self.dialer.gateway;
         let refusal = match ended {
-            Ended::Lost => Refusal::unavailable(
+            EndReason::Lost => Refusal::unavailable(
                 "the gateway has lost its connection to the server, which may have handled the request",
             ),
-            Ended::Retired if gateway.stopping.is_cancelled() => Refusal::stopping(),
-            Ended::Retired => Refusal::unavailable("another server has taken over: try again"),
+            EndReason::Retired if gateway.stopping.is_cancelled() => Refusal::stopping(),
+            EndReason::Retired => Refusal::unavailable("another server has taken over: try again"),
         };
-        for request in std::mem::take(&mut self.open).into_values() {
+        for request in std::mem::take(&mut self.in_flight).into_values() {
             gateway.refuse(request, &refusal, to_client);
         }
     }
 
-    /// Lets the server read the last one-way requests.
+    /// Closes gracefully, so that the server can read the last one-way requests.
     pub(super) fn close(&mut self) -> impl Future<Output = ()> + use<> {
         let state = std::mem::replace(&mut self.state, State::Disconnected);
         let time = self.dialer.gateway.timings.short_request;
