@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::calls::context::Context;
 use crate::calls::link::ConnectionContext;
 use crate::sessions::member::Identity;
-use crate::sessions::place::{ClientBinding, Place};
 use crate::sessions::session::Session;
+use crate::sessions::slot::{ClientBinding, ClientSlot};
 use crate::upstream::routes::Route;
 use crate::wire::headers::{Headers, credential, timeout_of};
 use crate::wire::responses::Responses;
@@ -32,7 +32,7 @@ pub(crate) struct Call {
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
     /// The client's slot on its connection. `None` in background requests, which must not keep the slot alive.
-    pub(crate) slot: Option<Arc<Place>>,
+    pub(crate) slot: Option<Arc<ClientSlot>>,
     /// The value of `x-mq-namespace`.
     pub(crate) namespace: String,
     peer: Arc<str>,
@@ -58,14 +58,14 @@ impl Call {
             .map_or(connection.context.timings.longest_call, |time| {
                 time.min(connection.context.timings.longest_call)
             });
-        let ClientBinding { session, place } = connection.slots.bind(identity, headers)?;
+        let ClientBinding { session, slot } = connection.slots.bind(identity, headers)?;
         Ok(Self {
             context: connection.context.clone(),
             session,
             deadline: Instant::now()
                 + (time - connection.context.timings.deadline_margin.min(time / 10)),
             responses: connection.responses.clone(),
-            slot: Some(place),
+            slot: Some(slot),
             namespace: headers.namespace.text().to_owned(),
             peer: connection.peer_text.clone(),
             date_and_signature: credential
@@ -168,10 +168,10 @@ impl Call {
     fn record_result(&self, address: &Arc<str>, needs_right: bool, result: &Result<Command>) {
         if let Some(slot) = &self.slot {
             match result {
-                Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.note_refusal(),
+                Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.record_refusal(),
                 Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
                 _ => {
-                    slot.note_known_at(address);
+                    slot.set_authenticating_broker(address);
                     if needs_right {
                         self.admit();
                     }

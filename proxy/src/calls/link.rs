@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::calls::context::Context;
-use crate::sessions::place::Places;
+use crate::sessions::slot::ClientSlots;
 use crate::wire::responses::Responses;
 
 pub(crate) struct ConnectionContext {
@@ -13,7 +13,7 @@ pub(crate) struct ConnectionContext {
     /// Encodes responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
     /// The producers and consumers that use this connection.
-    pub(crate) slots: Arc<Places>,
+    pub(crate) slots: Arc<ClientSlots>,
 }
 
 impl ConnectionContext {
@@ -21,7 +21,7 @@ impl ConnectionContext {
         Arc::new(Self {
             peer_text: peer.to_string().into(),
             responses: Arc::new(Responses::new(&context.memory)),
-            slots: Places::new(context.sessions.clone()),
+            slots: ClientSlots::new(context.sessions.clone()),
             context,
         })
     }

@@ -26,7 +26,7 @@ use minimq_protocol::{Command, name};
 use tokio::time::timeout;
 
 use crate::calls::call::Call;
-use crate::sessions::member::{Activity, Published, SendRules, Subscribed};
+use crate::sessions::member::{Activity, PublishedTopic, SendRules, SubscribedTopic};
 use crate::upstream::routes::Route;
 use crate::wire::status::{Refusal, Result, code, success};
 use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
@@ -286,9 +286,9 @@ impl Call {
             // Describing succeeds with only the right to subscribe. The heartbeat checks the right to publish.
             match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
-                    let published = Published {
+                    let published = PublishedTopic {
                         rules,
-                        own_name: requested_name.to_owned(),
+                        requested_name: requested_name.to_owned(),
                         _charges: charges,
                     };
                     self.session
@@ -314,7 +314,7 @@ impl Call {
         is_push: bool,
     ) -> Result<bool> {
         let activity = &self.session.member.activity;
-        let is_same = |known: &Subscribed| {
+        let is_same = |known: &SubscribedTopic| {
             (&*known.data.expression_type, &*known.data.sub_string) == (kind, text)
         };
         if activity
@@ -336,7 +336,7 @@ impl Call {
         let mut activity = activity.lock();
         // Release the old subscription's memory first, so that a client at its limit can change a filter.
         activity.subscriptions.remove(topic);
-        let subscription = Subscribed {
+        let subscription = SubscribedTopic {
             data,
             _charges: self.charge_subscription(topic.len() + text.len())?,
         };

@@ -25,7 +25,7 @@ use crate::calls::call::Call;
 use crate::calls::discovery::no_readable_queue;
 use crate::calls::membership::filter_of;
 use crate::calls::settle::{Backoff, PUSH_HANDLE_SUFFIX, Receipt};
-use crate::sessions::member::USUAL_FRAME_LIMIT;
+use crate::sessions::member::DEFAULT_GRPC_MESSAGE_LIMIT;
 use crate::upstream::routes::Broker;
 use crate::wire::memory::Pending;
 use crate::wire::message::{self, HostText};
@@ -476,7 +476,7 @@ impl ReceivedBatch {
             } else if let Some(message) = self.convert(&record, &mut host_text) {
                 // A message over the client's gRPC size limit fails the whole response, so a message that may be too
                 // large is sent alone.
-                let is_oversized = message.encoded_len() > USUAL_FRAME_LIMIT;
+                let is_oversized = message.encoded_len() > DEFAULT_GRPC_MESSAGE_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
                     self.release(position_of(&record));
                 } else {
@@ -542,9 +542,9 @@ impl ReceivedBatch {
             ..Default::default()
         };
         let len = response.encoded_len();
-        if !self.receive.call.session.member.can_take(len) {
+        if !self.receive.call.session.member.can_receive(len) {
             let reason = format!(
-                "the message has {len} bytes, and the consumer's SDK takes {USUAL_FRAME_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
+                "the message has {len} bytes, and the consumer's SDK takes {DEFAULT_GRPC_MESSAGE_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
             );
             self.reject(record, &reason);
             return None;

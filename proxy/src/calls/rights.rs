@@ -23,8 +23,8 @@ impl Call {
             && self.session.member.identity.access_key.is_some()
         {
             let call = self.without_slot();
-            let authenticating_broker = slot.known_at();
-            slot.withdraw_after(async move {
+            let authenticating_broker = slot.authenticating_broker();
+            slot.revoke_after(async move {
                 let refusal = wait_for_revocation(&call, authenticating_broker).await;
                 // Forget all topics. The client's next calls register again those that it may still use.
                 let mut activity = call.session.member.activity.lock();

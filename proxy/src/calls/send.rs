@@ -360,7 +360,7 @@ fn queue_for_dedup<'r>(
         .filter(|broker| broker.write_queues > 0);
     let home =
         pinned_broker.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
-    let counter = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let counter = call.session.queue_counter.fetch_add(1, Ordering::Relaxed);
     nth_queue(route.broker(home).into_iter(), |count| {
         (counter % count as usize) as i32
     })
@@ -381,7 +381,7 @@ fn jump_hash(key: i32, count: i32) -> i32 {
 
 /// Picks a queue round-robin, preferring brokers with a healthy master.
 fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<(&'r Broker, i32)> {
-    let counter = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let counter = call.session.queue_counter.fetch_add(1, Ordering::Relaxed);
     let number = |count: i32| (counter % count as usize) as i32;
     let candidates = route
         .brokers

@@ -125,7 +125,7 @@ impl<'a> Receipt<'a> {
             group: &self.group,
             topic: &self.topic,
             handle: self.handle,
-            signed: &call.date_and_signature,
+            date_and_signature: &call.date_and_signature,
             deadline: call.deadline,
         };
         let send_batch = |request, deadline| async move {

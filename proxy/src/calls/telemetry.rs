@@ -19,8 +19,8 @@ use crate::calls::call::Call;
 use crate::calls::context::Context;
 use crate::calls::link::ConnectionContext;
 use crate::calls::membership::{Description, filter_of};
-use crate::sessions::place::Place;
-use crate::sessions::stream::Sender;
+use crate::sessions::slot::ClientSlot;
+use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
 use crate::wire::memory::Pending;
 use crate::wire::requests::{Requests, decode};
@@ -81,7 +81,7 @@ pub(crate) fn open(
     let connection = connection.clone();
     let headers = headers.clone();
     let (frames, mut receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
-    let sender = Sender {
+    let sender = TelemetrySender {
         frames,
         responses: connection.responses.clone(),
     };
@@ -101,7 +101,7 @@ pub(crate) fn open(
 }
 
 /// On drop, removes the stream from the client's session and notifies the brokers.
-struct StreamGuard<'s>(&'s Call, &'s Sender);
+struct StreamGuard<'s>(&'s Call, &'s TelemetrySender);
 
 impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
@@ -120,14 +120,14 @@ async fn serve(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
     mut commands: Requests,
-    sender: &Sender,
+    sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let Some(first) = next_settings(&connection.context, &mut commands).await? else {
         return Ok(());
     };
     let call = Call::new(connection, headers).map_err(to_grpc_status)?;
     let _open = StreamGuard(&call, sender);
-    let revoked = OptionFuture::from(call.slot.as_deref().map(Place::withdrawn));
+    let revoked = OptionFuture::from(call.slot.as_deref().map(ClientSlot::revoked));
     tokio::select! {
         biased;
         ended = answer_commands(&call, first, commands, sender) => ended,
@@ -164,7 +164,7 @@ async fn answer_commands(
     call: &Call,
     first: (Settings, Pending),
     mut commands: Requests,
-    sender: &Sender,
+    sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
     let pause = call.context.timings.settings_pause;
@@ -246,7 +246,7 @@ async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusa
     if member.language == Language::Java && describe(&call, None, None).await.is_ok() {
         call.context
             .refused_starts
-            .note(&member.identity, settings, refusal);
+            .record(&member.identity, settings, refusal);
     }
 }
 

@@ -59,7 +59,7 @@ impl Monitored for Port {
             (
                 "minimq_proxy_ignored_namespace_clients",
                 "Clients that set a namespace while grpcEnableNamespaces is off",
-                self.context.sessions.with_ignored_namespace(),
+                self.context.sessions.ignored_namespace_count(),
             ),
             (
                 "minimq_proxy_gateway_connections",

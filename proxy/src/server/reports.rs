@@ -71,7 +71,7 @@ fn report(port: &Port, address: SocketAddr) -> ProxyReport {
     report.version = env!("CARGO_PKG_VERSION").to_owned();
     report.connections = connections as i64;
     report.clients = clients as i64;
-    report.ignored_namespaces = port.context.sessions.with_ignored_namespace() as i64;
+    report.ignored_namespaces = port.context.sessions.ignored_namespace_count() as i64;
     report.is_stopping = port.draining.is_cancelled();
     let warnings = security_warnings(None, &port.context.config.client_tls());
     report.warnings = Some(warnings).filter(|warnings| !warnings.is_empty());

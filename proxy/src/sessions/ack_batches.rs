@@ -1,4 +1,5 @@
-//! Sends the acknowledgements that a client makes at the same moment to their broker in one request. SDKs make a call for each message.
+//! Batches a gRPC client's concurrent acknowledgements into one request to the broker. SDKs make a separate call for
+//! each message.
 //!
 //! The first acknowledgement opens a batch, lets the other ready calls of its connection run, and sends what has joined. No timer is
 //! involved. The answer to a batch does not say which handle was stale, so after anything but full success each acknowledgement is
@@ -17,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Others cannot join more than this many batches of a client. That keeps the search for a batch short.
-const MOST_OPEN: usize = 16;
+/// The maximum number of a client's batches that can be joined at one time. This keeps the search for a batch short.
+const MAX_OPEN_BATCHES: usize = 16;
 /// An item of the request has one bit for each offset between its first and its last, so it covers at most this many offsets.
 const ITEM_SPAN: i64 = 1024;
 
@@ -32,7 +33,7 @@ pub(crate) struct Ack<'a> {
     pub(crate) topic: &'a str,
     pub(crate) handle: ReceiptHandle<'a>,
     /// The date and the signature of its call.
-    pub(crate) signed: &'a Option<(String, String)>,
+    pub(crate) date_and_signature: &'a Option<(String, String)>,
     pub(crate) deadline: Instant,
 }
 
@@ -41,7 +42,7 @@ struct Batch {
     topic: String,
     broker: String,
     /// The broker sees only the signature of the first call, so the others must have the same.
-    signed: Option<(String, String)>,
+    date_and_signature: Option<(String, String)>,
     entries: Mutex<Vec<Entry>>,
 }
 
@@ -64,21 +65,22 @@ struct ItemKey {
 
 impl AckBatches {
     /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send it alone.
-    /// `ask` gets the request and the earliest deadline of the batch, and returns the broker's answer if that is a success.
+    /// `call_broker` gets the request and the earliest deadline of the batch, and returns the broker's answer on
+    /// success.
     pub(crate) async fn acknowledge<F: Future<Output = Option<Command>>>(
         &self,
         ack: Ack<'_>,
-        ask: impl FnOnce(Command, Instant) -> F,
+        call_broker: impl FnOnce(Command, Instant) -> F,
     ) -> bool {
         let (confirm, confirmed) = oneshot::channel();
         if let Some(batch) = self.join_or_open(&ack, confirm) {
             // Boxed, so that the calls that only join stay small.
-            Box::pin(batch.send(ask)).await;
+            Box::pin(batch.send(call_broker)).await;
         }
         confirmed.await.is_ok()
     }
 
-    /// Returns the batch if it is a new one.
+    /// Adds `ack` to a matching batch, or opens a new one. Returns a new batch, which the caller must send.
     fn join_or_open(&self, ack: &Ack<'_>, confirm: oneshot::Sender<()>) -> Option<Arc<Batch>> {
         let handle = &ack.handle;
         let entry = Entry {
@@ -98,7 +100,7 @@ impl AckBatches {
         if let Some(batch) = open
             .iter()
             .filter_map(Weak::upgrade)
-            .find(|batch| batch.takes(ack))
+            .find(|batch| batch.accepts(ack))
         {
             batch.entries.lock().push(entry);
             return None;
@@ -107,10 +109,10 @@ impl AckBatches {
             group: ack.group.to_owned(),
             topic: ack.topic.to_owned(),
             broker: handle.broker_name.to_owned(),
-            signed: ack.signed.clone(),
+            date_and_signature: ack.date_and_signature.clone(),
             entries: Mutex::new(vec![entry]),
         });
-        if open.len() < MOST_OPEN {
+        if open.len() < MAX_OPEN_BATCHES {
             open.push(Arc::downgrade(&batch));
         }
         Some(batch)
@@ -118,17 +120,18 @@ impl AckBatches {
 }
 
 impl Batch {
-    fn takes(&self, ack: &Ack<'_>) -> bool {
+    fn accepts(&self, ack: &Ack<'_>) -> bool {
         self.group == ack.group
             && self.topic == ack.topic
             && self.broker == ack.handle.broker_name
-            && self.signed == *ack.signed
+            && self.date_and_signature == *ack.date_and_signature
     }
 
-    /// An entry that is dropped without confirmation is sent alone.
+    /// Sends the batch, and confirms its entries on full success. Otherwise drops them, which makes each caller send
+    /// its own.
     async fn send<F: Future<Output = Option<Command>>>(
         self: Arc<Self>,
-        ask: impl FnOnce(Command, Instant) -> F,
+        call_broker: impl FnOnce(Command, Instant) -> F,
     ) {
         let_ready_calls_run().await;
         let entries = std::mem::take(&mut *self.entries.lock());
@@ -142,7 +145,7 @@ impl Batch {
             .iter()
             .map(|entry| entry.deadline)
             .fold(entries[0].deadline, Instant::min);
-        if ask(request, deadline)
+        if call_broker(request, deadline)
             .await
             .is_some_and(|answer| !answer.ext.contains(STALE))
         {
@@ -179,7 +182,8 @@ impl Batch {
     }
 }
 
-/// Goes to the end of the connection's ready calls. Tokio's `yield_now` would also wait for the other connections of this thread.
+/// Yields once to the other ready calls of this connection. Tokio's `yield_now` would also wait for the other
+/// connections of this thread.
 async fn let_ready_calls_run() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -207,7 +211,7 @@ mod tests {
                 offset,
                 ..ReceiptHandle::parse("0 5 1000 7 0 broker-a 0 0").unwrap()
             },
-            signed: &None,
+            date_and_signature: &None,
             deadline: Instant::now(),
         }
     }
@@ -216,7 +220,7 @@ mod tests {
     async fn together(acks: Vec<Ack<'_>>, answer: Option<Command>) -> (Vec<bool>, Vec<Vec<i64>>) {
         let batches = AckBatches::default();
         let requests = Mutex::new(Vec::new());
-        let ask = |request: Command, _| {
+        let call_broker = |request: Command, _| {
             let items = BatchAckRequest::from_json(&request.body).unwrap().acks;
             requests.lock().push(
                 items
@@ -226,7 +230,11 @@ mod tests {
             );
             std::future::ready(answer.clone())
         };
-        let confirmed = join_all(acks.into_iter().map(|ack| batches.acknowledge(ack, ask))).await;
+        let confirmed = join_all(
+            acks.into_iter()
+                .map(|ack| batches.acknowledge(ack, call_broker)),
+        )
+        .await;
         (confirmed, requests.into_inner())
     }
 
@@ -246,7 +254,7 @@ mod tests {
     async fn another_signature_group_topic_or_broker_does_not_join() {
         let forged = Some(("date".to_owned(), "wrong".to_owned()));
         let mut acks = [0, 1, 2, 3, 4, 5].map(ack);
-        acks[1].signed = &forged;
+        acks[1].date_and_signature = &forged;
         acks[2].group = "H";
         acks[3].topic = "U";
         acks[4].handle.broker_name = "broker-b";

@@ -1,4 +1,5 @@
-//! The check-backs of transactions, on their way from a broker to a producer.
+//! Forwards a transaction check (a broker's question whether to commit or roll back a half message) to a gRPC producer,
+//! over that producer's `Telemetry` stream.
 
 use std::sync::Arc;
 
@@ -12,14 +13,15 @@ use crate::wire::resource::added_namespace;
 use crate::wire::transaction_id::TransactionId;
 use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 
-/// The topic and the transaction id of a check-back have fewer bytes.
+/// An upper bound on the bytes that the topic and the transaction id add to the message.
 const CHECK_OVERHEAD: usize = 1024;
 
-/// Passes a broker's question about a transaction on. The broker has chosen any producer of the topic, which may have no stream or
-/// no checker. So another one of this proxy gets the question if it suits better.
-pub(crate) fn pass_on(
+/// Forwards the check that a broker has sent for `addressee`. The broker picks any producer of the topic, which may
+/// have no stream or no transaction checker. So another producer at this proxy is preferred if it has a stream and has
+/// sent transactions.
+pub(crate) fn forward_check(
     request: &Command,
-    asked: &Member,
+    addressee: &Member,
     all_members: impl FnOnce() -> Vec<Arc<Member>>,
 ) {
     let (Ok(header), Ok(record)) = (
@@ -45,31 +47,31 @@ pub(crate) fn pass_on(
     let len = message.encoded_len() + CHECK_OVERHEAD;
     let stream_of = |member: &Member| {
         let activity = member.activity.lock();
-        let own_name = &activity
+        let requested_name = &activity
             .published
             .get(topic)
-            .filter(|_| member.can_take(len))?
-            .own_name;
+            .filter(|_| member.can_receive(len))?
+            .requested_name;
         let resource = Resource {
-            namespace: added_namespace(own_name, topic).to_owned(),
-            name: own_name.clone(),
+            namespace: added_namespace(requested_name, topic).to_owned(),
+            name: requested_name.clone(),
         };
         Some((
             activity.sends_transactions,
             (activity.stream.clone()?, resource),
         ))
     };
-    let own = stream_of(asked);
-    let best = match &own {
-        Some((true, _)) => own,
-        // Of equals, the last one wins.
+    let addressee_stream = stream_of(addressee);
+    let best = match &addressee_stream {
+        Some((true, _)) => addressee_stream,
+        // `max_by_key` returns the last of equals, so the addressee wins a tie.
         _ => all_members()
             .iter()
             .filter_map(|member| stream_of(member))
-            .chain(own)
+            .chain(addressee_stream)
             .max_by_key(|(sends, _)| *sends),
     };
-    let is_passed = best.is_some_and(|(_, (stream, resource))| {
+    let is_forwarded = best.is_some_and(|(_, (stream, resource))| {
         message.topic = Some(resource);
         let recover = RecoverTransaction {
             message: Some(message),
@@ -80,7 +82,7 @@ pub(crate) fn pass_on(
             ..Default::default()
         })
     });
-    if !is_passed {
+    if !is_forwarded {
         tracing::warn!(
             topic,
             id = header.msg_id,

@@ -1,4 +1,4 @@
-//! What the proxy knows about one producer or consumer.
+//! `Member`: the proxy's record of one gRPC producer or consumer, with its identity, SDK, topics and subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -10,10 +10,10 @@ use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo, SubscriptionData};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::sessions::stream::Sender;
+use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
 
-/// A client chooses its id, so one of another account is another client.
+/// Identifies a client. Includes the account, because clients choose their ids freely.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) client_id: String,
@@ -25,35 +25,35 @@ pub(crate) struct Identity {
 pub(crate) struct SendRules {
     /// The type of message that the topic is limited to.
     pub(crate) only_type: Option<i32>,
-    /// A broker set stores a repeated send once.
+    /// Whether the brokers deduplicate repeated sends to this topic.
     pub(crate) has_dedup_window: bool,
 }
 
 /// A topic that a client sends to.
-pub(crate) struct Published {
+pub(crate) struct PublishedTopic {
     pub(crate) rules: SendRules,
     /// The topic as the client names it, which may be without its namespace.
-    pub(crate) own_name: String,
+    pub(crate) requested_name: String,
     pub(crate) _charges: [Charge; 2],
 }
 
 /// A topic that a client receives.
-pub(crate) struct Subscribed {
+pub(crate) struct SubscribedTopic {
     pub(crate) data: SubscriptionData,
     pub(crate) _charges: [Charge; 2],
 }
 
-/// What a client does. Only calls that a broker has allowed change it.
+/// The client's current topics, group and stream. Only calls that a broker has authorized change them.
 #[derive(Default)]
 pub(crate) struct Activity {
-    pub(crate) published: BTreeMap<String, Published>,
+    pub(crate) published: BTreeMap<String, PublishedTopic>,
     pub(crate) sends_transactions: bool,
     pub(crate) group: Option<String>,
     pub(crate) is_push: bool,
-    pub(crate) subscriptions: BTreeMap<String, Subscribed>,
-    /// Its open stream of Telemetry.
-    pub(crate) stream: Option<Sender>,
-    /// How often it has said that it ends. Its waiting calls then end too.
+    pub(crate) subscriptions: BTreeMap<String, SubscribedTopic>,
+    /// The client's open `Telemetry` stream.
+    pub(crate) stream: Option<TelemetrySender>,
+    /// Counts the client's termination notices. Waiting receive calls end when this changes.
     pub(crate) terminations: u64,
 }
 
@@ -67,10 +67,12 @@ impl Activity {
     }
 
     pub(crate) fn subscription_data(&self) -> impl Iterator<Item = SubscriptionData> {
-        self.subscriptions.values().map(|one| one.data.clone())
+        self.subscriptions
+            .values()
+            .map(|subscription| subscription.data.clone())
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_terminated(&self) -> bool {
         self.terminations > 0 && self.group.is_none() && self.published.is_empty()
     }
 }
@@ -80,17 +82,17 @@ pub(crate) struct Member {
     pub(crate) identity: Identity,
     pub(crate) language: Language,
     pub(crate) version: String,
-    /// When this proxy first heard of it.
+    /// When this proxy first saw the client.
     started_ms: i64,
     pub(crate) has_ignored_namespace: AtomicBool,
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
-    /// Wakes all waiters when its topics may have changed.
+    /// Notified when the client's topics may have changed.
     pub(crate) topics_changed: Notify,
 }
 
-/// What gRPC libraries take in one message of a response, unless they are told otherwise.
-pub(crate) const USUAL_FRAME_LIMIT: usize = 4 << 20;
+/// The default limit of gRPC libraries for one received message.
+pub(crate) const DEFAULT_GRPC_MESSAGE_LIMIT: usize = 4 << 20;
 
 impl Member {
     pub(super) fn new(identity: &Identity, headers: &Headers) -> Self {
@@ -106,16 +108,17 @@ impl Member {
         }
     }
 
-    /// Whether its SDK reads a message of this encoded length. Otherwise the whole call would fail.
-    pub(crate) fn can_take(&self, len: usize) -> bool {
-        len <= USUAL_FRAME_LIMIT
+    /// Whether the client's SDK accepts a message of this encoded length. A larger one would fail the whole call.
+    pub(crate) fn can_receive(&self, len: usize) -> bool {
+        len <= DEFAULT_GRPC_MESSAGE_LIMIT
             || !matches!(
                 self.language,
                 Language::Dotnet | Language::NodeJs | Language::Rust
             )
     }
 
-    /// RocketMQ's `consumerStatus` fails without the type or the start time.
+    /// The answer to `GET_CONSUMER_RUNNING_INFO`. RocketMQ's `mqadmin consumerStatus` fails without the consume type or
+    /// the start time.
     pub(super) fn running_info(&self) -> ConsumerRunningInfo {
         let activity = self.activity.lock();
         let consume_type = activity.consume_type();
@@ -139,7 +142,7 @@ impl Member {
 
 fn language_of(name: &str) -> Language {
     match Language::from_name(name.as_bytes()) {
-        // That is what the SDK for Node.js says.
+        // The Node.js SDK reports its language as HTTP.
         Language::Http => Language::NodeJs,
         Language::Unknown(_) if name == "GOLANG" => Language::Go,
         Language::Unknown(_) if name == "DOT_NET" => Language::Dotnet,

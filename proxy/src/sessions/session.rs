@@ -1,5 +1,6 @@
-//! One producer or consumer of an SDK. It has its own connection to each broker that it uses, so a broker lists it as any other
-//! client. A session outlasts the client's connections, because a balancer may open one for each call.
+//! The proxy's session for one gRPC producer or consumer. A session has its own connection to each broker that it uses,
+//! so brokers list it like any other client. It *lingers* for a while after the client's connections end, because a
+//! load balancer may open a connection for each call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,8 +24,8 @@ pub(crate) struct Session {
     sessions: Weak<Sessions>,
     pub(crate) member: Arc<Member>,
     pub(crate) brokers: Client,
-    /// Whose turn it is among the queues.
-    pub(crate) turn: AtomicUsize,
+    /// The round-robin counter for choosing a queue to send to.
+    pub(crate) queue_counter: AtomicUsize,
 }
 
 impl Drop for Session {
@@ -44,7 +45,8 @@ impl Drop for Session {
 /// All sessions. Each lives as long as a connection or a call has it, or it lingers.
 pub(crate) struct Sessions {
     all: Mutex<HashMap<Identity, Weak<Session>>>,
-    /// Each with the end of its last connection. A session that ends locks `all`, so this is never locked under that.
+    /// The lingering sessions, each with the time when its last connection ended. Never lock this while holding `all`,
+    /// because dropping a session locks `all`.
     lingering: Mutex<HashMap<Identity, (Arc<Session>, Instant)>>,
     connector: Arc<Connector>,
     /// `grpcMaxConnections`.
@@ -67,12 +69,12 @@ impl Sessions {
         }
     }
 
-    /// Keeps the session of a connection that has ended, unless its client has said that it ends.
+    /// Keeps the session of a closed connection, unless the client has terminated or the proxy is stopping.
     pub(crate) fn linger(&self, session: Arc<Session>) {
         let identity = session.member.identity.clone();
-        let has_ended = session.member.activity.lock().has_ended();
+        let has_terminated = session.member.activity.lock().has_terminated();
         let mut lingering = self.lingering.lock();
-        if has_ended || self.stopping.is_cancelled() {
+        if has_terminated || self.stopping.is_cancelled() {
             lingering.remove(&identity);
         } else {
             lingering.insert(identity, (session, Instant::now()));
@@ -95,10 +97,10 @@ impl Sessions {
         lingering.lock().clear();
     }
 
-    /// Sessions that only linger must not keep a new client out.
-    fn make_room_for(&self, identity: &Identity, most: usize) {
+    /// At the limit, drops all lingering sessions, so that they do not keep a new client out.
+    fn make_room_for(&self, identity: &Identity, limit: usize) {
         let all = self.all.lock();
-        if all.len() >= most && !all.contains_key(identity) {
+        if all.len() >= limit && !all.contains_key(identity) {
             drop(all);
             self.lingering.lock().clear();
         }
@@ -109,17 +111,17 @@ impl Sessions {
         identity: &Identity,
         headers: &Headers,
     ) -> Result<Arc<Session>> {
-        let most = self.limit;
-        self.make_room_for(identity, most);
+        let limit = self.limit;
+        self.make_room_for(identity, limit);
         let mut all = self.all.lock();
         if let Some(session) = all.get(identity).and_then(Weak::upgrade) {
             return Ok(session);
         }
-        if all.len() >= most {
-            let why = format!(
-                "the proxy has {most} producers and consumers, no more are allowed (grpcMaxConnections)"
+        if all.len() >= limit {
+            let reason = format!(
+                "the proxy has {limit} producers and consumers, no more are allowed (grpcMaxConnections)"
             );
-            return Err(Refusal::new(code::TOO_MANY_REQUESTS, why));
+            return Err(Refusal::new(code::TOO_MANY_REQUESTS, reason));
         }
         let member = Arc::new(Member::new(identity, headers));
         let brokers = self.connector.client(Arc::new(BrokerRequests {
@@ -135,14 +137,14 @@ impl Sessions {
                 )
             })?,
             member,
-            turn: AtomicUsize::new(fastrand::usize(..1 << 16)),
+            queue_counter: AtomicUsize::new(fastrand::usize(..1 << 16)),
         });
         all.insert(identity.clone(), Arc::downgrade(&session));
         Ok(session)
     }
 
     /// The number of clients whose namespace is ignored.
-    pub(crate) fn with_ignored_namespace(&self) -> usize {
+    pub(crate) fn ignored_namespace_count(&self) -> usize {
         let members = self.members().into_iter();
         members
             .filter(|member| member.has_ignored_namespace.load(Ordering::Relaxed))
@@ -150,7 +152,7 @@ impl Sessions {
     }
 
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {
-        // A session that ends takes the lock, so none is dropped under it.
+        // Upgrade outside the lock, because dropping a session takes it.
         let all: Vec<_> = self.all.lock().values().cloned().collect();
         all.iter()
             .filter_map(|session| Some(session.upgrade()?.member.clone()))
@@ -158,7 +160,7 @@ impl Sessions {
     }
 }
 
-/// Takes what brokers ask of one client.
+/// Handles the requests that brokers send to one client.
 struct BrokerRequests {
     member: Arc<Member>,
     sessions: Weak<Sessions>,
@@ -169,7 +171,7 @@ impl ServerRequests for BrokerRequests {
         match request.code {
             request::CHECK_TRANSACTION_STATE => {
                 if let Some(sessions) = self.sessions.upgrade() {
-                    check_back::pass_on(&request, &self.member, || sessions.members());
+                    check_back::forward_check(&request, &self.member, || sessions.members());
                 }
             }
             request::GET_CONSUMER_RUNNING_INFO => {
@@ -179,7 +181,8 @@ impl ServerRequests for BrokerRequests {
                     Command::response_to(&request, response::SUCCESS).with_body(info.to_wire()),
                 );
             }
-            // The broker keeps the offsets and shares the messages, so its notices about them change nothing here.
+            // The broker manages offsets and distributes messages for these clients, so its notices about them need no
+            // action.
             _ => answers.refuse(
                 request.id(),
                 response::REQUEST_CODE_NOT_SUPPORTED,

@@ -1,4 +1,5 @@
-//! The commands that the proxy sends to a client over its stream of Telemetry.
+//! Sends commands (settings and transaction checks) from the proxy to a client over the gRPC stream `Telemetry`, within
+//! the memory limit for unread responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +14,20 @@ use crate::wire::responses::Responses;
 
 /// The proxy's side of a stream.
 #[derive(Clone)]
-pub(crate) struct Sender {
+pub(crate) struct TelemetrySender {
     pub(crate) frames: mpsc::Sender<tonic::Result<Bytes>>,
     pub(crate) responses: Arc<Responses>,
 }
 
-impl Sender {
-    /// Waits while too many responses are unread. No further command of the client is read meanwhile.
-    pub(crate) async fn send(&self, command: &TelemetryCommand, is_first: bool, pause: Duration) {
+impl TelemetrySender {
+    /// Sends a command. Waits while too many response bytes are unread, checking every `poll_interval`; a small first
+    /// command never waits. No further command of the client is read meanwhile.
+    pub(crate) async fn send(
+        &self,
+        command: &TelemetryCommand,
+        is_first: bool,
+        poll_interval: Duration,
+    ) {
         if !is_first
             || self
                 .responses
@@ -28,7 +35,7 @@ impl Sender {
                 .is_err()
         {
             while !self.responses.has_room() {
-                sleep(pause).await;
+                sleep(poll_interval).await;
             }
         }
         let _ = self.frames.send(Ok(self.responses.encode(command))).await;

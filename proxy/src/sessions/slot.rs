@@ -1,0 +1,232 @@
+//! Tracks the gRPC clients on one proxy connection. Each has a *slot*, which keeps its session alive.
+//!
+//! At first a slot lasts only as long as the client's calls, so that unauthorized clients hold no resources. Once a
+//! broker has allowed a call, the client is *admitted*: its slot stays until it is idle, the connection ends, or one of
+//! its rights is revoked.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use crate::sessions::ack_batches::AckBatches;
+use crate::sessions::member::Identity;
+use crate::sessions::session::{Session, Sessions};
+use crate::wire::headers::Headers;
+use crate::wire::status::{Refusal, Result};
+
+/// The slot of one client on one connection. The client's calls share it, and after admission the connection holds it
+/// too.
+pub(crate) struct ClientSlot {
+    slots: Weak<ClientSlots>,
+    identity: Identity,
+    pub(crate) ack_batches: AckBatches,
+    /// The first broker that has accepted the client's account. Other brokers may have other accounts.
+    authenticating_broker: OnceLock<Arc<str>>,
+    is_admitted: AtomicBool,
+    /// Carries the refusal that has revoked this slot.
+    revocation: (
+        watch::Sender<Option<Refusal>>,
+        watch::Receiver<Option<Refusal>>,
+    ),
+}
+
+impl Drop for ClientSlot {
+    fn drop(&mut self) {
+        if let Some(slots) = self.slots.upgrade() {
+            slots.unbind(self);
+        }
+    }
+}
+
+impl ClientSlot {
+    fn new(slots: &Arc<ClientSlots>, identity: Identity) -> Arc<Self> {
+        Arc::new(Self {
+            slots: Arc::downgrade(slots),
+            identity,
+            ack_batches: AckBatches::default(),
+            authenticating_broker: OnceLock::new(),
+            is_admitted: AtomicBool::new(false),
+            revocation: watch::channel(None),
+        })
+    }
+
+    /// Records that the broker at `address` has accepted the client's account.
+    pub(crate) fn set_authenticating_broker(&self, address: &Arc<str>) {
+        self.authenticating_broker.get_or_init(|| address.clone());
+    }
+
+    pub(crate) fn authenticating_broker(&self) -> Option<Arc<str>> {
+        self.authenticating_broker.get().cloned()
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.is_admitted.load(Ordering::Relaxed)
+    }
+
+    /// Admits the client, so that the slot outlasts its calls. Returns false if it was already admitted.
+    pub(crate) fn admit(self: &Arc<Self>) -> bool {
+        if self.is_admitted() || self.is_admitted.swap(true, Ordering::Relaxed) {
+            return false;
+        }
+        if let Some(slots) = self.slots.upgrade() {
+            slots.keep(self);
+        }
+        true
+    }
+
+    /// Notifies the connection that a broker's access control has refused a call.
+    pub(crate) fn record_refusal(&self) {
+        if let Some(slots) = self.slots.upgrade() {
+            slots.refused.notify_one();
+        }
+    }
+
+    /// Waits until this slot is revoked, and returns the reason.
+    pub(crate) async fn revoked(&self) -> Refusal {
+        let mut receiver = self.revocation.1.clone();
+        loop {
+            if let Some(refusal) = receiver.borrow_and_update().clone() {
+                return refusal;
+            }
+            // It cannot fail, because `self` has the sender.
+            let _ = receiver.changed().await;
+        }
+    }
+
+    /// Spawns `watch`, and revokes the slot when it returns. The task ends early if the slot is dropped.
+    pub(crate) fn revoke_after(
+        self: &Arc<Self>,
+        watch: impl Future<Output = Refusal> + Send + 'static,
+    ) {
+        let slot = Arc::downgrade(self);
+        let sender = self.revocation.0.clone();
+        tokio::spawn(async move {
+            let refusal = tokio::select! {
+                () = sender.closed() => return,
+                refusal = watch => refusal,
+            };
+            if let Some(slot) = slot.upgrade()
+                && let Some(slots) = slot.slots.upgrade()
+            {
+                slots.unbind(&slot);
+                slot.record_refusal();
+            }
+            sender.send_replace(Some(refusal));
+        });
+    }
+}
+
+/// One client on one connection.
+pub(crate) struct ClientBinding {
+    pub(crate) session: Arc<Session>,
+    pub(crate) slot: Arc<ClientSlot>,
+}
+
+/// The connection's record of one client. Removed when the client's slot is dropped.
+struct SlotEntry {
+    session: Arc<Session>,
+    slot: Weak<ClientSlot>,
+    /// Keeps the slot alive between calls. Must not be dropped while `bindings` is locked, because dropping a slot
+    /// takes that lock.
+    admitted_slot: Option<Arc<ClientSlot>>,
+    /// Whether the client has made a call since the last `forget_unused`.
+    is_used: bool,
+}
+
+/// The clients of one connection.
+pub(crate) struct ClientSlots {
+    sessions: Arc<Sessions>,
+    bindings: Mutex<HashMap<Identity, SlotEntry>>,
+    /// Notified when access control has refused one of its clients.
+    pub(crate) refused: Notify,
+}
+
+impl ClientSlots {
+    pub(crate) fn new(sessions: Arc<Sessions>) -> Arc<Self> {
+        Arc::new(Self {
+            sessions,
+            bindings: Mutex::default(),
+            refused: Notify::new(),
+        })
+    }
+
+    pub(crate) fn bind(
+        self: &Arc<Self>,
+        identity: Identity,
+        headers: &Headers,
+    ) -> Result<ClientBinding> {
+        let mut bindings = self.bindings.lock();
+        if let Some(entry) = bindings.get_mut(&identity)
+            && let Some(slot) = entry.slot.upgrade()
+        {
+            entry.is_used = true;
+            return Ok(ClientBinding {
+                session: entry.session.clone(),
+                slot,
+            });
+        }
+        let binding = ClientBinding {
+            session: self.sessions.open(&identity, headers)?,
+            slot: ClientSlot::new(self, identity.clone()),
+        };
+        let entry = SlotEntry {
+            session: binding.session.clone(),
+            slot: Arc::downgrade(&binding.slot),
+            admitted_slot: None,
+            is_used: true,
+        };
+        bindings.insert(identity, entry);
+        Ok(binding)
+    }
+
+    /// Keeps a slot until it is idle or the connection ends.
+    fn keep(&self, slot: &Arc<ClientSlot>) {
+        if let Some(entry) = self.bindings.lock().get_mut(&slot.identity)
+            && std::ptr::eq(entry.slot.as_ptr(), &**slot)
+        {
+            entry.admitted_slot = Some(slot.clone());
+        }
+    }
+
+    /// Removes the client of this slot, unless the client has a newer slot.
+    fn unbind(&self, slot: &ClientSlot) {
+        let mut bindings = self.bindings.lock();
+        let entry = bindings.get(&slot.identity);
+        if entry.is_some_and(|entry| std::ptr::eq(entry.slot.as_ptr(), slot)) {
+            let removed = bindings.remove(&slot.identity);
+            drop(bindings);
+            drop(removed);
+        }
+    }
+
+    pub(crate) fn has_admitted(&self) -> bool {
+        self.bindings
+            .lock()
+            .values()
+            .any(|entry| entry.admitted_slot.is_some())
+    }
+
+    /// Forgets the clients that have made no call since the last time.
+    pub(crate) fn forget_unused(&self) {
+        let unused: Vec<_> = self
+            .bindings
+            .lock()
+            .extract_if(|_, binding| !std::mem::take(&mut binding.is_used))
+            .collect();
+        drop(unused);
+    }
+
+    /// Called when the connection has ended. The sessions of admitted clients are kept for a while, in case they
+    /// reconnect.
+    pub(crate) fn close(&self) {
+        let bindings = std::mem::take(&mut *self.bindings.lock());
+        for binding in bindings.into_values() {
+            if binding.admitted_slot.is_some() {
+                self.sessions.linger(binding.session);
+            }
+        }
+    }
+}
