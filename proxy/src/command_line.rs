@@ -1,4 +1,5 @@
-//! The program `mqproxy`.
+//! The entry point of `mqproxy`: parses options, loads the configuration, and runs the proxy until a signal. With
+//! `-pm local` it starts a broker with an embedded proxy instead.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -69,9 +70,9 @@ pub fn run_with_broker(
     host: &Host,
     broker: fn(Vec<OsString>) -> ExitCode,
 ) -> ExitCode {
-    let mut words = with_long_options(arguments);
-    let mut of_broker = None;
-    let own = program::run(words.clone(), |arguments: Arguments| {
+    let mut args = with_long_options(arguments);
+    let mut broker_status = None;
+    let proxy_status = program::run(args.clone(), |arguments: Arguments| {
         let file = JsonFile::read(arguments.proxy.json_file.as_deref())?;
         if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
             return as_text(start(&arguments, file, host));
@@ -79,11 +80,11 @@ pub fn run_with_broker(
         if arguments.advertise.is_some() {
             return Err("with -pm local, write --set remotingAccessAddr=HOST:PORT in the place of --advertise".to_owned());
         }
-        words.push("--enable-proxy".into());
-        of_broker = Some(broker(words));
+        args.push("--enable-proxy".into());
+        broker_status = Some(broker(args));
         Ok(())
     });
-    of_broker.unwrap_or(own)
+    broker_status.unwrap_or(proxy_status)
 }
 
 fn as_text(outcome: Outcome) -> Result<(), String> {
@@ -95,7 +96,7 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
     if arguments.broker_file.is_some() {
         return Err("-bc needs -pm local: in cluster mode no broker is started".into());
     }
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let mut sources = options
         .sources_with("grpcServerPort")?
         .with_values(file.values);
@@ -115,34 +116,35 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
     let _logging = logging::init(&config.get().logging, "mqproxy")?;
     program::warn_and_raise_limits(&config);
     Ok(program::block_on("proxy", 8, async {
-        as_text(serve(&config, host, begin).await)
+        as_text(serve(&config, host, started_at).await)
     })?)
 }
 
-/// What a start would refuse.
+/// Implements `-t`: checks the settings, files and listen address, without starting or writing anything.
 ///
 /// # Errors
-/// The first of it.
-pub fn check(keys: &ProxyConfig) -> Outcome {
-    keys.name_servers()?;
-    keys.logging
+/// The first problem that would make startup fail.
+pub fn check(settings: &ProxyConfig) -> Outcome {
+    settings.name_servers()?;
+    settings
+        .logging
         .folder
         .as_deref()
         .map_or(Ok(()), program::check_folder)?;
-    keys.tls().check()?;
-    keys.client_tls().check()?;
-    let addr = keys.listen_addr()?;
+    settings.tls().check()?;
+    settings.client_tls().check()?;
+    let addr = settings.listen_addr()?;
     Ok(program::check_address(addr).map_err(|error| cannot_listen(&addr, &error))?)
 }
 
-async fn serve(config: &Config<ProxyConfig>, host: &Host, begin: Instant) -> Outcome {
+async fn serve(config: &Config<ProxyConfig>, host: &Host, started_at: Instant) -> Outcome {
     let shutdown = Shutdown::new();
     shutdown.on_signals()?;
     let running = Proxy::start_with(config, Timings::default(), host)?;
     ready::announce(format_args!(
         "The proxy boot success, {} (ready in {} ms)",
         running.local_addr(),
-        begin.elapsed().as_millis()
+        started_at.elapsed().as_millis()
     ));
     ready::announce(PROXY_STARTED);
     let reason = shutdown.requested().await;

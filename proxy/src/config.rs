@@ -1,4 +1,5 @@
-//! The keys of the proxy, with RocketMQ's names where it has them.
+//! The configuration keys of the proxy, with RocketMQ's names where it has them. The proxy serves the gRPC SDKs.
+//! Its *gateway* relays classic remoting clients, on the same port, to one broker set (a master and its slaves).
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -70,7 +71,7 @@ impl ProxyConfig {
         let finish = |keys: &mut Self| {
             keys.namesrv_addr = keys.namesrv_addr.take().or_else(names::from_environment);
             keys.listen_addr()?;
-            // A free port is not known yet, and any other one is as good for the check.
+            // The real port may not be known before binding, and any port will do for this syntax check.
             if let Some(address) = keys.advertised_with(u16::MAX)
                 && address.parse::<AccessAddress>().is_err()
             {
@@ -114,7 +115,7 @@ impl ProxyConfig {
             .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
     }
 
-    /// `remotingAccessAddr`. RocketMQ's files give only a host there, which gets this port.
+    /// The value of `remotingAccessAddr`. RocketMQ's files give only a host there, to which `port` is appended.
     pub(crate) fn advertised_with(&self, port: u16) -> Option<String> {
         let address = self.access_address.as_deref()?.trim();
         Some(if address.contains(':') {

@@ -19,7 +19,7 @@ pub fn start(config: &Config<ProxyConfig>, timings: Timings) -> Result<Running, 
     Proxy::start_with(config, timings, &Host::default())
 }
 
-/// As [`Proxy::start`], in one of our programs.
+/// Like [`Proxy::start`], with the hooks that the embedding program provides in `host`.
 ///
 /// # Errors
 /// [`StartError`].

@@ -1,5 +1,5 @@
-//! RocketMQ's `rmq-proxy.json`. Its fields become keys, and get the checks of any key: one that is unknown causes a warning, or
-//! stops the start if it asks for security.
+//! Reads RocketMQ's proxy configuration `rmq-proxy.json`. Its fields become configuration keys, and are validated like
+//! all others: an unknown key causes a warning, or stops the startup if it requests security.
 
 use std::path::{Path, PathBuf};
 
@@ -8,6 +8,7 @@ use minimq_common::config::Origin;
 use minimq_common::grpc::ProxyMode;
 use serde_json::{Map, Value};
 
+/// Pairs of a JSON field name and its configuration key, where they differ.
 const RENAMED: [(&str, &str); 4] = [
     ("tlsTestModeEnable", "tls.test.mode.enable"),
     ("tlsCertPath", "tls.server.certPath"),
@@ -15,18 +16,18 @@ const RENAMED: [(&str, &str); 4] = [
     ("tlsKeyPassword", "tls.server.keyPassword"),
 ];
 
-/// The content of the file of `-pc`.
+/// The content of the file given with `-pc` (`--proxyConfigPath`).
 #[derive(Default)]
 pub struct JsonFile {
     /// Each key with its value and its line.
     pub values: Vec<(String, String, Origin)>,
     pub(crate) mode: Option<ProxyMode>,
-    /// `brokerConfigPath`, which counts in local mode.
+    /// `brokerConfigPath`. Used only if the proxy runs in one process with a broker.
     pub broker_file: Option<PathBuf>,
 }
 
 impl JsonFile {
-    /// Without a path it is empty.
+    /// Reads the file. Returns an empty configuration if `path` is `None`.
     ///
     /// # Errors
     /// The file cannot be read, or is no JSON object.
@@ -56,7 +57,7 @@ impl JsonFile {
         Ok(file)
     }
 
-    /// Nested fields get names with dots, so that none escapes the checks.
+    /// Adds a field. Nested fields are flattened to dotted names, so that they are validated too.
     fn add(&mut self, name: &str, value: &Value, origin: &Origin) -> Result<(), String> {
         match value {
             Value::Null => Ok(()),
@@ -83,8 +84,8 @@ impl JsonFile {
             }
             "brokerConfigPath" => self.broker_file = Some(value.into()),
             _ => {
-                let renamed = RENAMED.iter().find(|(theirs, _)| *theirs == name);
-                let key = renamed.map_or(name, |(_, ours)| ours);
+                let renamed = RENAMED.iter().find(|(json_name, _)| *json_name == name);
+                let key = renamed.map_or(name, |(_, key_name)| key_name);
                 self.values.push((key.to_owned(), value, origin.clone()));
             }
         }

@@ -6,12 +6,12 @@
 //!
 //! | layer | what |
 //! |---|---|
-//! | `config`, `timings` | the keys, and the time limits that no key sets |
-//! | `wire` | the protocol's messages and codes, their bytes, and the limit on those |
+//! | `config`, `timings` | configuration keys, and fixed timeouts |
+//! | `wire` | gRPC messages and status codes, their encoding, and memory limits |
 //! | `upstream` | the brokers of each topic, and the connections to them |
-//! | `sessions` | each producer and consumer, and its place on a connection |
-//! | `calls` | the handlers, which make requests to brokers in a client's name |
-//! | `gateway` | relays the classic protocol, which the same port takes |
+//! | `sessions` | the state of each producer and consumer |
+//! | `calls` | the handlers, which send requests to brokers on a client's behalf |
+//! | `gateway` | relays the classic remoting protocol, accepted on the same port |
 //! | `transport` | the port: PROXY protocol, TLS, HTTP/2, gRPC and its health service |
 //! | `server` | start and stop, metrics, and reports to the name servers |
 //! | `json_file`, `command_line` | the program `mqproxy` |

@@ -54,10 +54,10 @@ async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
     // So wide a margin stands for slow brokers, and lets the machine's speed decide nothing.
     let timings = Timings {
         receive_margin: Duration::from_secs(100),
-        longest_call: Duration::from_secs(1000),
+        max_call_timeout: Duration::from_secs(1000),
         poll_grace: Duration::from_secs(60),
-        name_server_answer: Duration::from_secs(60),
-        short_request: Duration::from_secs(60),
+        name_server_timeout: Duration::from_secs(60),
+        short_timeout: Duration::from_secs(60),
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
@@ -82,7 +82,7 @@ async fn a_route_is_fetched_again_while_no_call_uses_it() {
     let server = Server::bind(config, cluster.clone()).unwrap().spawn();
     let timings = Timings {
         route_refresh: Duration::from_millis(10),
-        name_server_answer: Duration::from_secs(60),
+        name_server_timeout: Duration::from_secs(60),
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", server.local_addr());

@@ -124,7 +124,7 @@ async fn known_topics_need_no_name_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_wait_for_a_silent_name_server_together() {
     let timings = Timings {
-        name_server_answer: Duration::from_millis(250),
+        name_server_timeout: Duration::from_millis(250),
         ..Timings::default()
     };
     let (proxy, _name_server) = proxy_with_silent_name_server(timings);

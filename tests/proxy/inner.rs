@@ -270,7 +270,7 @@ async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
     let often = Duration::from_millis(100);
     let timings = Timings {
         route_refresh: often,
-        report: often,
+        report_interval: often,
         ..Timings::default()
     };
     let proxy = internal::start(&named(Keys::proxy()).config(), timings).unwrap();

@@ -24,7 +24,7 @@ pub(super) fn proxy_with_silent_name_server(timings: Timings) -> (String, TcpLis
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_does_not_end_is_refused() {
     let timings = Timings {
-        request_read: Duration::from_millis(50),
+        request_read_timeout: Duration::from_millis(50),
         ..Timings::default()
     };
     let (proxy, _name_server) = proxy_with_silent_name_server(timings);
@@ -56,7 +56,7 @@ fn no_constant_duration_is_out_of_the_reach_of_tests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_reads_no_response_is_closed() {
     let timings = Timings {
-        response_read: Duration::from_millis(300),
+        response_read_timeout: Duration::from_millis(300),
         ..Timings::default()
     };
     let (proxy, _name_server) = proxy_with_silent_name_server(timings);

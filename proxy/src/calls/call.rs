@@ -55,8 +55,8 @@ impl Call {
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
         let time = timeout_of(headers.timeout.text())
-            .map_or(connection.context.timings.longest_call, |time| {
-                time.min(connection.context.timings.longest_call)
+            .map_or(connection.context.timings.max_call_timeout, |time| {
+                time.min(connection.context.timings.max_call_timeout)
             });
         let ClientBinding { session, slot } = connection.slots.bind(identity, headers)?;
         Ok(Self {
@@ -259,10 +259,10 @@ impl Call {
     /// permanent, time is short, or the proxy is stopping.
     pub(crate) async fn retry_route(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
         if refusal.is_transient()
-            && self.time_left() > 2 * self.context.timings.retry_pause
+            && self.time_left() > 2 * self.context.timings.retry_backoff
             && !self.context.stopping.is_cancelled()
         {
-            sleep(self.context.timings.retry_pause).await;
+            sleep(self.context.timings.retry_backoff).await;
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
         if refusal.code > code::UNAUTHORIZED {

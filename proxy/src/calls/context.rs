@@ -52,7 +52,7 @@ impl Context {
             connector,
             body_limit: BodyLimit::new(config),
             sessions: Arc::new(sessions),
-            refused_starts: RefusedStarts::new(timings.start_refusal),
+            refused_starts: RefusedStarts::new(timings.start_refusal_lifetime),
             receive_permits: Arc::new(Semaphore::new(settings.grpc.max_waiting)),
             stopping,
             config: settings,

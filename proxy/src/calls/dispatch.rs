@@ -56,7 +56,7 @@ pub(crate) async fn handle_call(
         "SendMessage" => context.body_limit.get() + SEND_OVERHEAD,
         _ => MAX_REQUEST_BYTES,
     };
-    let time = context.timings.request_read;
+    let time = context.timings.request_read_timeout;
     let mut requests = Requests::new(body, limit(), encoding);
     let read = tokio::time::timeout(time, async {
         if let ("SendMessage", Ok(call)) = (method, &call)

@@ -75,7 +75,7 @@ impl Description {
 
 impl Call {
     fn with_short_timeout(&self) -> Self {
-        self.with_timeout(self.time_left().min(self.context.timings.short_request))
+        self.with_timeout(self.time_left().min(self.context.timings.short_timeout))
     }
 
     /// Sends a describe request to these masters in turn, healthy ones first, until one answers. That broker also

@@ -20,7 +20,7 @@ impl Call {
     /// Sends `request` to the masters that are not known to have a topic of this consumer. They may belong to other
     /// clusters, so refusals are ignored.
     async fn notify_other_masters(&self, request: Command) {
-        let time = self.context.timings.short_request;
+        let time = self.context.timings.short_timeout;
         let Ok(Ok(mut masters)) = timeout(time, self.context.routes.all_masters()).await else {
             return;
         };

@@ -79,8 +79,8 @@ pub(crate) async fn receive(
         .as_ref()
         .map(|time| Duration::from_millis(time.ms().max(0) as u64));
     let wait = requested
-        .unwrap_or(call.context.timings.longest_receive)
-        .min(call.context.timings.longest_receive)
+        .unwrap_or(call.context.timings.max_receive_wait)
+        .min(call.context.timings.max_receive_wait)
         .min(
             call.time_left()
                 - call

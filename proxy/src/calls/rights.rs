@@ -41,7 +41,7 @@ impl Call {
 /// or masters change.
 async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>>) -> Refusal {
     let timings = &call.context.timings;
-    let masters_now = async || call.with_timeout(timings.short_request).masters().await;
+    let masters_now = async || call.with_timeout(timings.short_timeout).masters().await;
     loop {
         let data = call.heartbeat_data();
         let masters = masters_now().await;

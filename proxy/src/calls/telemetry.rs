@@ -167,7 +167,7 @@ async fn answer_commands(
     sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
-    let pause = call.context.timings.settings_pause;
+    let pause = call.context.timings.settings_backoff;
     let mut unanswered = Some(first);
     loop {
         if unanswered.is_none() {
@@ -375,7 +375,7 @@ async fn answer_consumer(
     subscription.fifo = Some(in_order);
     subscription.receive_batch_size = Some(MOST_RECEIVED);
     subscription.long_polling_timeout = Some(Time::of_ms(
-        call.context.timings.longest_receive.as_millis() as i64,
+        call.context.timings.max_receive_wait.as_millis() as i64,
     ));
     Ok(
         match (

@@ -113,7 +113,7 @@ impl ClientDialer {
                 "no server behind this gateway has registered the inner address {address:.300}"
             )));
         }
-        timeout(gateway.timings.hold, self.dial(address))
+        timeout(gateway.timings.failover_wait, self.dial(address))
             .await
             .map_err(|elapsed| unreachable(address, elapsed))?
     }
@@ -140,11 +140,11 @@ impl ClientDialer {
                     // Start over if the topology changes, because connecting to a vanished machine hangs.
                     _ = changes.changed() => {}
                 }
-                sleep(gateway.timings.retry_pause).await;
+                sleep(gateway.timings.retry_backoff).await;
                 topology = gateway.topology.cached();
             }
         };
-        let outcome = timeout(gateway.timings.hold, attempts).await;
+        let outcome = timeout(gateway.timings.failover_wait, attempts).await;
         outcome
             .unwrap_or(Err(failure))
             .inspect_err(|refusal| gateway.warn(self.client, &refusal.remark))

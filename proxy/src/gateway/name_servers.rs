@@ -131,8 +131,11 @@ impl NameServerCall {
             .name_servers
             .iter()
             .map(|address| async move {
-                let outcome =
-                    timeout(gateway.timings.hold, self.call_one(address, &mut None)).await;
+                let outcome = timeout(
+                    gateway.timings.failover_wait,
+                    self.call_one(address, &mut None),
+                )
+                .await;
                 outcome.map_err(|elapsed| unreachable(address, elapsed))?
             });
         let answers: Result<Vec<_>, Refusal> = join_all(calls).await.into_iter().collect();
@@ -157,8 +160,8 @@ impl NameServerCall {
         let mut addresses = gateway.topology.name_servers_in_order().peekable();
         while let Some(address) = addresses.next() {
             let time = match addresses.peek() {
-                Some(_) => gateway.timings.name_server_answer,
-                None => gateway.timings.probe_answer,
+                Some(_) => gateway.timings.name_server_timeout,
+                None => gateway.timings.probe_timeout,
             };
             cause = match timeout(time, self.call_one(address, connection)).await {
                 Ok(Ok(answer)) => return Ok(answer),

@@ -45,7 +45,7 @@ pub(crate) async fn serve(
     match relay.start(refusal_reason).await {
         Ok(Start::Accepted) => relay.run().await,
         Ok(Start::Refused) => {
-            let _ = timeout(gateway.timings.short_request, relay.client.close()).await;
+            let _ = timeout(gateway.timings.short_timeout, relay.client.close()).await;
             return;
         }
         Err(error) => relay.log(&error),
@@ -111,7 +111,7 @@ impl Relay {
         let gateway = self.dialer.gateway.clone();
         let frame = tokio::select! {
             biased;
-            frame = timeout(gateway.timings.request_read, self.client.next_frame()) => frame??,
+            frame = timeout(gateway.timings.request_read_timeout, self.client.next_frame()) => frame??,
             () = gateway.stopping.cancelled() => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
         let first = frame::parse(frame.clone()).map_err(invalid)?;
@@ -142,14 +142,14 @@ impl Relay {
         let timings = &gateway.timings;
         let mut topology = gateway.topology.subscribe();
         let mut watchdog = Watchdog::new(self.activity());
-        let mut tick = pin!(sleep(timings.short_request));
+        let mut tick = pin!(sleep(timings.short_timeout));
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
                     // A reset makes the client send a heartbeat at once, which the new server needs. A busy client is
                     // not reset, because a send could fail.
                     let Event::ServerChanged = event else { break };
-                    if timeout(timings.short_request, self.until_quiet()).await.is_ok() {
+                    if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;
                     }
                 }
@@ -160,7 +160,7 @@ impl Relay {
                     }
                     // A change may have come while a connection was being made.
                     self.follow_topology();
-                    tick.set(sleep(timings.short_request));
+                    tick.set(sleep(timings.short_timeout));
                 }
                 () = gateway.stopping.cancelled() => {
                     let _ = timeout(gateway.shutdown_time, self.drain_for_shutdown()).await;
@@ -168,7 +168,7 @@ impl Relay {
                 }
             }
         }
-        let _ = timeout(timings.hold, self.flush()).await;
+        let _ = timeout(timings.failover_wait, self.flush()).await;
     }
 
     fn follow_topology(&mut self) {
@@ -199,7 +199,7 @@ impl Relay {
         loop {
             let before = self.activity();
             match timeout(
-                self.dialer.gateway.timings.quiet,
+                self.dialer.gateway.timings.quiet_period,
                 poll_fn(|cx| self.poll(cx)),
             )
             .await
@@ -366,9 +366,9 @@ impl Watchdog {
             return self.last_activity.elapsed() >= gateway.timings.idle;
         }
         let limit = if gateway.budget.is_full() {
-            gateway.timings.short_request
+            gateway.timings.short_timeout
         } else {
-            gateway.timings.response_read
+            gateway.timings.response_read_timeout
         };
         let has_expired = self
             .stalled_since

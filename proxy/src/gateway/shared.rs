@@ -116,7 +116,7 @@ impl Gateway {
 
     /// Logs a refusal, rate-limited. RocketMQ's clients hide most error texts, so the operator needs them in the log.
     pub(super) fn warn(&self, client: ClientIdentity, cause: &str) {
-        if is_due(&self.last_warning, self.timings.report) {
+        if is_due(&self.last_warning, self.timings.report_interval) {
             tracing::warn!(peer = %client.address, "the gateway cannot serve a client: {cause}");
         }
     }

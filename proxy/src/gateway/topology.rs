@@ -56,7 +56,7 @@ impl TopologyWatch {
         let time = if self.cached().is_ok() {
             self.timings.topology_poll
         } else {
-            self.timings.hold
+            self.timings.failover_wait
         };
         let _ = timeout(time, self.fetch()).await;
         self.cached()
@@ -112,7 +112,7 @@ impl TopologyWatch {
         let request = Command::request(request::GET_TOPOLOGY);
         let call = self
             .client
-            .call(name_server, request, self.timings.name_server_answer);
+            .call(name_server, request, self.timings.name_server_timeout);
         let answer = call.await.map_err(|error| error.to_string())?;
         if answer.code != response::SUCCESS {
             return Err(format!(

@@ -122,7 +122,7 @@ impl Upstream {
                 .resolve(&self.target)
                 .is_ok_and(|address| address != connection.address)
         {
-            self.retire(self.dialer.gateway.timings.short_request);
+            self.retire(self.dialer.gateway.timings.short_timeout);
         }
     }
 
@@ -235,7 +235,7 @@ impl Upstream {
     /// Closes gracefully, so that the server can read the last one-way requests.
     pub(super) fn close(&mut self) -> impl Future<Output = ()> + use<> {
         let state = std::mem::replace(&mut self.state, State::Disconnected);
-        let time = self.dialer.gateway.timings.short_request;
+        let time = self.dialer.gateway.timings.short_timeout;
         async move {
             if let State::Connected(connection) | State::Retiring(connection, _) = state {
                 let _ = timeout(time, connection.stream.close()).await;

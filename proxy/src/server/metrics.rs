@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use minimq_common::monitoring::{Monitored, Series, Trouble, security_warnings};
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 
-impl Monitored for Port {
+impl Monitored for ProxyState {
     fn ready(&self) -> Result<(), String> {
         self.unready_reason().map_or(Ok(()), Err)
     }
@@ -24,7 +24,7 @@ impl Monitored for Port {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        let keys = &self.context.config.grpc;
+        let limits = &self.context.config.grpc;
         for (name, help, value) in [
             (
                 "minimq_proxy_connections",
@@ -39,7 +39,7 @@ impl Monitored for Port {
             (
                 "minimq_proxy_waiting_receives",
                 "Calls that wait for messages",
-                keys.max_waiting - self.context.receive_permits.available_permits(),
+                limits.max_waiting - self.context.receive_permits.available_permits(),
             ),
             (
                 "minimq_proxy_pending_bytes",
@@ -103,20 +103,21 @@ impl Monitored for Port {
     }
 }
 
-/// What a proxy adds to the metrics and health of the broker around it.
-pub(super) struct InsideBroker(pub(super) Arc<Port>);
+/// The metrics and health that an embedded proxy adds to those of its broker.
+pub(super) struct EmbeddedProxy(pub(super) Arc<ProxyState>);
 
-impl Monitored for InsideBroker {
+impl Monitored for EmbeddedProxy {
     fn ready(&self) -> Result<(), String> {
         Trouble::readiness(self.trouble())
     }
 
-    /// The broker serves its other clients all the same, so it is unready only when it is about to stop.
+    /// A proxy problem makes the broker unready only during shutdown, because the broker still serves its other
+    /// clients.
     fn trouble(&self) -> Option<Trouble> {
         if self.0.draining.is_cancelled() {
             return self.0.trouble();
         }
-        Some(Trouble::new(self.0.own_trouble()?).waiting())
+        Some(Trouble::new(self.0.local_problem()?).waiting())
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {

@@ -1,4 +1,4 @@
-//! A running proxy: its start, its port and its end.
+//! Starts and stops a proxy: binds its port, builds the shared state, and spawns its background tasks.
 
 mod metrics;
 mod reports;
@@ -19,16 +19,16 @@ use crate::config::ProxyConfig;
 use crate::gateway::shared::Gateway;
 use crate::timings::Timings;
 use crate::transport::accept::start_accepting;
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 use crate::upstream::connector::Connector;
 use crate::upstream::routes::Routes;
 
-/// What the program around a proxy provides.
+/// Hooks that the program which embeds a proxy provides.
 #[derive(Default)]
 pub struct Host {
     /// Gives freed memory back to the system. Only the program knows its allocator.
     pub release_free_memory: Option<fn()>,
-    /// Reaches the brokers of the same process.
+    /// Opens in-process connections to the brokers of the same process.
     pub local_brokers: Option<Dialer>,
 }
 
@@ -54,7 +54,7 @@ pub struct Proxy;
 /// A running proxy. It continues when this is dropped.
 pub struct Running {
     address: SocketAddr,
-    port: Arc<Port>,
+    proxy: Arc<ProxyState>,
     tasks: TaskTracker,
     _monitoring: Option<Monitoring>,
 }
@@ -73,63 +73,63 @@ impl Proxy {
         timings: Timings,
         host: &Host,
     ) -> Result<Running, StartError> {
-        let keys = config.to_arc();
+        let settings = config.to_arc();
         let routes = Routes::new(
-            keys.name_servers()?,
-            keys.cluster_name.clone(),
-            keys.client_tls(),
+            settings.name_servers()?,
+            settings.cluster_name.clone(),
+            settings.client_tls(),
             timings,
         )?;
-        let connector = Arc::new(Connector::new(&keys, host.local_brokers.clone()));
+        let connector = Arc::new(Connector::new(&settings, host.local_brokers.clone()));
         let prober = connector.client(Arc::new(NoServerRequests))?;
         let local_brokers = connector.local_brokers.clone();
         let context = Context::new(config, timings, Arc::new(routes), connector);
-        let listener = Listener::from(listen(keys.listen_addr()?)?);
+        let listener = Listener::from(listen(settings.listen_addr()?)?);
         let address = listener.local_addr()?;
         let gateway = Gateway::new(
-            &keys,
+            &settings,
             address.port(),
-            keys.name_servers()?,
+            settings.name_servers()?,
             local_brokers,
             timings,
             context.stopping.clone(),
         )?;
-        let port = Arc::new(Port::new(context.clone(), gateway)?);
+        let proxy = Arc::new(ProxyState::new(context.clone(), gateway)?);
         let node = Node {
             cluster: None,
             kind: "proxy",
             id: address.to_string(),
         };
         let monitoring = Monitoring::start_with(
-            &keys.monitoring,
-            (keys.metrics_port, keys.tls()),
+            &settings.monitoring,
+            (settings.metrics_port, settings.tls()),
             node,
-            port.clone(),
+            proxy.clone(),
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
         let reporter = Client::new(ClientConfig {
-            tls: keys.client_tls(),
+            tls: settings.client_tls(),
             ..ClientConfig::default()
         })?;
         tasks.spawn(reports::run(
-            port.clone(),
+            proxy.clone(),
             reporter,
-            keys.name_servers()?,
+            settings.name_servers()?,
             address,
         ));
         let stopping = &context.stopping;
-        start_accepting(port.clone(), listener, tasks.clone());
-        if keys.grpc.gateway_enable {
-            tasks.spawn(port.gateway.clone().follow_topology());
+        start_accepting(proxy.clone(), listener, tasks.clone());
+        if settings.grpc.gateway_enable {
+            tasks.spawn(proxy.gateway.clone().follow_topology());
         }
         tasks.spawn(
             stopping
                 .clone()
                 .run_until_cancelled_owned(context.routes.clone().maintain()),
         );
-        let watch = port
+        let watch = proxy
             .reachability
             .clone()
             .watch(context.routes.clone(), prober, timings);
@@ -145,7 +145,7 @@ impl Proxy {
         }
         Ok(Running {
             address,
-            port,
+            proxy,
             tasks,
             _monitoring: monitoring,
         })
@@ -153,22 +153,23 @@ impl Proxy {
 }
 
 impl Running {
-    /// The address on which it listens.
+    /// The address on which the proxy listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its figures and trouble, for a role that serves them with its own.
+    /// The proxy's metrics and health, for a broker that embeds the proxy and serves them with its own.
     #[doc(hidden)]
     pub fn monitored(&self) -> Arc<dyn Monitored> {
-        Arc::new(metrics::InsideBroker(self.port.clone()))
+        Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    /// As [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that balancers turn away.
+    /// Like [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that load
+    /// balancers stop sending clients.
     pub async fn drain_and_stop(self) {
-        self.port.draining.cancel();
+        self.proxy.draining.cancel();
         tokio::time::sleep(Duration::from_millis(
-            self.port.context.config.grpc.drain_ms,
+            self.proxy.context.config.grpc.drain_ms,
         ))
         .await;
         self.stop().await;
@@ -176,8 +177,8 @@ impl Running {
 
     /// Stops accepting, gives open calls `grpcShutdownTimeSeconds` to end, and closes all connections.
     pub async fn stop(self) {
-        self.port.draining.cancel();
-        self.port.context.stopping.cancel();
+        self.proxy.draining.cancel();
+        self.proxy.context.stopping.cancel();
         self.tasks.close();
         self.tasks.wait().await;
     }

@@ -1,4 +1,5 @@
-//! Tells the name servers of this proxy, so that `mqadmin` and the console can show it.
+//! Periodically reports this proxy's address, load and health to the name servers, so that `mqadmin` and the console
+//! can list it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use minimq_remoting::Client;
 use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
 use tokio::time::sleep;
 
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 
-/// Reports until the proxy stops. The name servers forget it when the client's connections end after the last report.
+/// Reports until the proxy stops. Then sends a last report and closes the connections, which makes the name servers
+/// forget the proxy.
 pub(crate) async fn run(
-    port: Arc<Port>,
+    proxy: Arc<ProxyState>,
     client: Client,
     name_servers: Vec<String>,
     address: SocketAddr,
@@ -24,15 +26,15 @@ pub(crate) async fn run(
     let address = reported_address(address, &name_servers).await;
     let report_to_all = || {
         let request =
-            Command::request(request::REPORT_PROXY).with_body(report(&port, address).to_wire());
-        let time = port.context.timings.name_server_answer;
+            Command::request(request::REPORT_PROXY).with_body(report(&proxy, address).to_wire());
+        let time = proxy.context.timings.name_server_timeout;
         join_all(
             name_servers
                 .iter()
                 .map(|server| client.call(server, request.clone(), time)),
         )
     };
-    for stage in [&port.draining, &port.context.stopping] {
+    for stage in [&proxy.draining, &proxy.context.stopping] {
         let repeat = async {
             loop {
                 // A name server of RocketMQ, or of an earlier release, answers with another code.
@@ -44,7 +46,7 @@ pub(crate) async fn run(
                         );
                     }
                 }
-                sleep(port.context.timings.report).await;
+                sleep(proxy.context.timings.report_interval).await;
             }
         };
         let _: Option<()> = stage.run_until_cancelled(repeat).await;
@@ -53,7 +55,8 @@ pub(crate) async fn run(
     client.close_all();
 }
 
-/// Each name server completes an unspecified address by the sender's. One that is reached over loopback would list a second proxy.
+/// The address to report. A name server replaces an unspecified IP by the sender's. If one is reached over loopback,
+/// the real IP is filled in here, or the proxy would be listed twice.
 async fn reported_address(mut address: SocketAddr, name_servers: &[String]) -> SocketAddr {
     let aliases = name_servers.iter().map(|server| is_loopback_alias(server));
     if address.ip().is_unspecified() && join_all(aliases).await.contains(&true) {
@@ -62,27 +65,28 @@ async fn reported_address(mut address: SocketAddr, name_servers: &[String]) -> S
     address
 }
 
-fn report(port: &Port, address: SocketAddr) -> ProxyReport {
-    let most = port.context.config.grpc.max_connections;
-    let connections = port.connection_count();
-    let clients = port.context.sessions.members().len();
+fn report(proxy: &ProxyState, address: SocketAddr) -> ProxyReport {
+    let limit = proxy.context.config.grpc.max_connections;
+    let connections = proxy.connection_count();
+    let clients = proxy.context.sessions.members().len();
     let mut report = ProxyReport::default();
     report.addr = address.to_string();
     report.version = env!("CARGO_PKG_VERSION").to_owned();
     report.connections = connections as i64;
     report.clients = clients as i64;
-    report.ignored_namespaces = port.context.sessions.ignored_namespace_count() as i64;
-    report.is_stopping = port.draining.is_cancelled();
-    let warnings = security_warnings(None, &port.context.config.client_tls());
+    report.ignored_namespaces = proxy.context.sessions.ignored_namespace_count() as i64;
+    report.is_stopping = proxy.draining.is_cancelled();
+    let warnings = security_warnings(None, &proxy.context.config.client_tls());
     report.warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
-    report.trouble = if connections.max(clients) >= most {
+    report.trouble = if connections.max(clients) >= limit {
         Some(format!(
-            "it has {most} connections or clients, no more are allowed (grpcMaxConnections)"
+            "it has {limit} connections or clients, no more are allowed (grpcMaxConnections)"
         ))
     } else {
-        port.own_trouble()
-            .or_else(|| port.reachability.partial_outage())
-            .or_else(|| port.gateway.problem())
+        proxy
+            .local_problem()
+            .or_else(|| proxy.reachability.partial_outage())
+            .or_else(|| proxy.gateway.problem())
     };
     report
 }

@@ -1,4 +1,5 @@
-//! Accepts connections, and finds out who their clients are.
+//! The proxy's accept loop. Applies the connection limit, assigns each connection to a thread, and reads the client's
+//! address from a load balancer's PROXY protocol header.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,42 +12,43 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
 
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 use crate::transport::threads::ConnectionThreads;
 use crate::transport::{protocols, proxy_protocol};
 
 /// Accepts connections until the proxy stops. `tasks` tracks them, and the listener.
-pub(crate) fn start_accepting(port: Arc<Port>, listener: Listener, tasks: TaskTracker) {
+pub(crate) fn start_accepting(proxy: Arc<ProxyState>, listener: Listener, tasks: TaskTracker) {
     let listening = tasks.token();
     tokio::spawn(async move {
-        let context = &port.context;
+        let context = &proxy.context;
         let mut threads = ConnectionThreads::new();
-        let accepting = accept(&port, listener, &tasks, &mut threads);
+        let accepting = accept(&proxy, listener, &tasks, &mut threads);
         context.stopping.run_until_cancelled(accepting).await;
-        // Polls at brokers outlast their calls, to give back what they get.
-        let last_polls = context.timings.poll + context.timings.poll_grace;
-        drop((port, listening));
+        // Keep the threads for a while: long polls at brokers outlive their calls, and must release the messages that
+        // they get.
+        let poll_drain_time = context.timings.poll + context.timings.poll_grace;
+        drop((proxy, listening));
         tasks.wait().await;
-        tokio::time::sleep(last_polls).await;
+        tokio::time::sleep(poll_drain_time).await;
         drop(threads);
     });
 }
 
 async fn accept(
-    port: &Arc<Port>,
+    proxy: &Arc<ProxyState>,
     listener: Listener,
     tasks: &TaskTracker,
     threads: &mut ConnectionThreads,
 ) {
-    let mut surplus = UnidentifiedConnections::default();
+    let mut over_limit = UnidentifiedConnections::default();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                let permit = port.connections.clone().try_acquire_owned().ok();
+                let permit = proxy.connection_permits.clone().try_acquire_owned().ok();
                 // A connection beyond the limit stays for a moment, so that its client learns the reason.
-                let eviction = permit.is_none().then(|| surplus.add());
-                let serve = serve(port.clone(), stream, peer, permit);
+                let eviction = permit.is_none().then(|| over_limit.add());
+                let serve = serve(proxy.clone(), stream, peer, permit);
                 threads.spawn(tasks.track_future(async move {
                     match eviction {
                         Some(eviction) => _ = eviction.run_until_cancelled(serve).await,
@@ -57,7 +59,7 @@ async fn accept(
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 tracing::warn!(%error, "the proxy cannot accept connections");
-                tokio::time::sleep(port.context.timings.accept_pause).await;
+                tokio::time::sleep(proxy.context.timings.accept_backoff).await;
             }
         }
     }
@@ -65,25 +67,30 @@ async fn accept(
 
 /// Finds out who the client of a connection is, and serves it.
 async fn serve(
-    port: Arc<Port>,
+    proxy: Arc<ProxyState>,
     stream: TcpStream,
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    // From now on, this thread's runtime watches the socket.
+    // Re-register the socket with this thread's runtime.
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => return tracing::warn!(%error, "the proxy cannot accept connections"),
     };
-    let client = proxy_protocol::client_of(
+    let client = proxy_protocol::read_client_address(
         &mut stream,
         peer,
-        &port.context.config.grpc.balancers,
-        port.context.timings.handshake,
+        &proxy.context.config.grpc.balancers,
+        proxy.context.timings.handshake,
     );
-    match port.context.stopping.run_until_cancelled(client).await {
-        Some(Ok(Some(client))) => protocols::serve(port, stream, client, permit).await,
-        Some(Err(error)) if is_due(&port.header_logged, port.context.timings.warning_interval) => {
+    match proxy.context.stopping.run_until_cancelled(client).await {
+        Some(Ok(Some(client))) => protocols::serve(proxy, stream, client, permit).await,
+        Some(Err(error))
+            if is_due(
+                &proxy.last_header_warning,
+                proxy.context.timings.warning_interval,
+            ) =>
+        {
             tracing::warn!(%peer, "PROXY protocol: a connection is refused: {error}");
         }
         _ => {}

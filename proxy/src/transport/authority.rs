@@ -1,8 +1,10 @@
-//! Overwrites the header `:authority` before HTTP/2 reads it. The SDKs for Go and Python put their whole list of endpoints there, for
-//! which the crate `h2` resets the stream. The proxy has no use for the value.
+//! A stream wrapper that overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python
+//! SDKs put their whole list of endpoints there, which the crate `h2` rejects by resetting the stream. The proxy does
+//! not use the value.
 //!
-//! Each byte of the value becomes one letter, so frames keep their lengths and nothing is buffered. A value in Huffman's code becomes
-//! shorter by that. The table of HPACK then keeps old entries longer than the client's does, which changes no index.
+//! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered. A Huffman-coded
+//! value is turned into a plain one, which decodes shorter. The server's HPACK table then evicts old entries later than
+//! the client's, which changes no index.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,33 +29,33 @@ const NAME: &[u8] = b":authority";
 const NAME_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
 /// A connection whose requests all have a valid `:authority`.
-pub(crate) struct AnyAuthority {
+pub(crate) struct AuthorityRewriter {
     stream: Stream,
-    /// The byte that was read to tell the protocols apart.
+    /// The first byte, which protocol detection has consumed and which is replayed.
     unread: Option<u8>,
-    frames: Frames,
+    frames: FrameScanner,
 }
 
-impl AnyAuthority {
+impl AuthorityRewriter {
     pub(crate) fn new(stream: Stream, first_byte: u8) -> Self {
         Self {
             unread: Some(first_byte),
             stream,
-            frames: Frames::new(),
+            frames: FrameScanner::new(),
         }
     }
 }
 
 /// Finds the header blocks among the bytes of a connection. Whatever is malformed is left for `h2` to refuse.
 #[derive(Default)]
-struct Frames {
+struct FrameScanner {
     /// What has arrived of the next frame's header, with the length of its padding.
     header: Vec<u8>,
-    /// What is still to come of the present frame: before its header block, of the block, and after it.
+    /// The remaining bytes of the current frame: before its header block, in the block, and after it.
     before: usize,
     block: usize,
     after: usize,
-    field: Field,
+    field: HpackState,
 }
 
 /// Takes up to `left` bytes, and counts them off.
@@ -63,7 +65,7 @@ fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
     bytes.split_off_mut(..len).unwrap_or_default()
 }
 
-impl Frames {
+impl FrameScanner {
     fn new() -> Self {
         Self {
             before: PREFACE_LEN,
@@ -111,12 +113,12 @@ impl Frames {
 
 /// What the next byte of a header block is (RFC 7541, section 6).
 #[derive(Clone, Copy, Default)]
-enum Field {
+enum HpackState {
     #[default]
     Start,
     /// A further byte of an integer.
     Integer {
-        meaning: Integer,
+        meaning: IntegerKind,
         value: usize,
         shift: u32,
     },
@@ -136,7 +138,7 @@ enum Field {
 }
 
 #[derive(Clone, Copy)]
-enum Integer {
+enum IntegerKind {
     /// The index of a whole field, or a new size of the table.
     Alone,
     NameIndex,
@@ -148,12 +150,12 @@ enum Integer {
     },
 }
 
-impl Integer {
+impl IntegerKind {
     /// Reads the first byte, of which the bits of `mask` belong to the integer.
-    fn begin(self, byte: u8, mask: u8) -> Field {
+    fn begin(self, byte: u8, mask: u8) -> HpackState {
         let value = usize::from(byte & mask);
         if byte & mask == mask {
-            Field::Integer {
+            HpackState::Integer {
                 meaning: self,
                 value,
                 shift: 0,
@@ -163,26 +165,26 @@ impl Integer {
         }
     }
 
-    fn end(self, value: usize) -> Field {
+    fn end(self, value: usize) -> HpackState {
         match (self, value) {
-            (Self::Alone, _) | (Self::ValueLength { .. }, 0) => Field::Start,
-            (Self::NameIndex, 0) => Field::NameLength,
-            (Self::NameIndex, index) => Field::ValueLength {
+            (Self::Alone, _) | (Self::ValueLength { .. }, 0) => HpackState::Start,
+            (Self::NameIndex, 0) => HpackState::NameLength,
+            (Self::NameIndex, index) => HpackState::ValueLength {
                 is_authority: index == NAME_INDEX,
             },
-            (Self::NameLength { .. }, 0) => Field::ValueLength {
+            (Self::NameLength { .. }, 0) => HpackState::ValueLength {
                 is_authority: false,
             },
-            (Self::NameLength { expected }, left) => Field::Name {
+            (Self::NameLength { expected }, left) => HpackState::Name {
                 left,
                 expected: Some(expected),
             },
-            (Self::ValueLength { is_authority }, left) => Field::Value { left, is_authority },
+            (Self::ValueLength { is_authority }, left) => HpackState::Value { left, is_authority },
         }
     }
 }
 
-impl Field {
+impl HpackState {
     fn rewrite(&mut self, mut block: &mut [u8]) {
         while let Some(byte) = block.split_off_first_mut() {
             *self = self.next(byte);
@@ -206,10 +208,10 @@ impl Field {
     fn next(self, byte: &mut u8) -> Self {
         match self {
             Self::Start => match *byte {
-                0x80.. => Integer::Alone.begin(*byte, 0x7F),
-                0x40..0x80 => Integer::NameIndex.begin(*byte, 0x3F),
-                0x20..0x40 => Integer::Alone.begin(*byte, 0x1F),
-                ..0x20 => Integer::NameIndex.begin(*byte, 0x0F),
+                0x80.. => IntegerKind::Alone.begin(*byte, 0x7F),
+                0x40..0x80 => IntegerKind::NameIndex.begin(*byte, 0x3F),
+                0x20..0x40 => IntegerKind::Alone.begin(*byte, 0x1F),
+                ..0x20 => IntegerKind::NameIndex.begin(*byte, 0x0F),
             },
             Self::Integer {
                 meaning,
@@ -232,7 +234,7 @@ impl Field {
                 } else {
                     NAME_IN_HUFFMAN
                 };
-                Integer::NameLength { expected }.begin(*byte, !HUFFMAN)
+                IntegerKind::NameLength { expected }.begin(*byte, !HUFFMAN)
             }
             Self::Name { left: 1, expected } => Self::ValueLength {
                 is_authority: expected == Some(&[*byte]),
@@ -245,19 +247,19 @@ impl Field {
                 if is_authority {
                     *byte &= !HUFFMAN;
                 }
-                Integer::ValueLength { is_authority }.begin(*byte, !HUFFMAN)
+                IntegerKind::ValueLength { is_authority }.begin(*byte, !HUFFMAN)
             }
             Self::Value { left, is_authority } => {
                 if is_authority {
                     *byte = b'x';
                 }
-                Integer::ValueLength { is_authority }.end(left - 1)
+                IntegerKind::ValueLength { is_authority }.end(left - 1)
             }
         }
     }
 }
 
-impl AsyncRead for AnyAuthority {
+impl AsyncRead for AuthorityRewriter {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -273,7 +275,7 @@ impl AsyncRead for AnyAuthority {
     }
 }
 
-impl AsyncWrite for AnyAuthority {
+impl AsyncWrite for AuthorityRewriter {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -349,7 +351,7 @@ mod tests {
             for (sent, read) in &values {
                 for cut in 1..70 {
                     let mut bytes = connection(name, sent, cut);
-                    let mut frames = Frames::new();
+                    let mut frames = FrameScanner::new();
                     bytes.chunks_mut(cut).for_each(|part| frames.rewrite(part));
                     assert_eq!(bytes, connection(name, read, cut));
                 }
@@ -360,7 +362,7 @@ mod tests {
     fn rewritten_in_parts(sent: &[u8], mut next_len: impl FnMut() -> usize) -> Vec<u8> {
         let mut bytes = sent.to_vec();
         let mut rest = &mut bytes[..];
-        let mut frames = Frames::new();
+        let mut frames = FrameScanner::new();
         while !rest.is_empty() {
             frames.rewrite(take(&mut rest, &mut next_len()));
             assert!(frames.header.len() <= FRAME_HEADER_LEN);
@@ -410,7 +412,7 @@ mod tests {
         for _ in 0..2000 {
             let least = random.u8(..);
             let block: Vec<u8> = (0..random.u8(..)).map(|_| random.u8(least..)).collect();
-            Frames::default().rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
+            FrameScanner::default().rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One connection at the port: its open calls, and when it has to go.
+//! One gRPC connection to the proxy: counts and limits its calls in flight, and decides when to close it as idle or to
+//! evict it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,15 +10,15 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 use crate::calls::link::ConnectionContext;
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 use crate::wire::memory::CALL_BYTES;
 
 pub(super) struct Connection {
-    pub(super) port: Arc<Port>,
-    pub(super) link: Arc<ConnectionContext>,
-    /// `None` beyond `grpcMaxConnections`.
+    pub(super) proxy: Arc<ProxyState>,
+    pub(super) shared: Arc<ConnectionContext>,
+    /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
     permit: Option<OwnedSemaphorePermit>,
-    calls: AtomicU64,
+    total_calls: AtomicU64,
     open_calls: AtomicUsize,
 }
 
@@ -35,32 +36,33 @@ impl Drop for OpenCall {
 
 impl Connection {
     pub(super) fn new(
-        port: Arc<Port>,
+        proxy: Arc<ProxyState>,
         peer: SocketAddr,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            link: ConnectionContext::new(port.context.clone(), peer),
-            port,
+            shared: ConnectionContext::new(proxy.context.clone(), peer),
+            proxy,
             permit,
-            calls: AtomicU64::new(0),
+            total_calls: AtomicU64::new(0),
             open_calls: AtomicUsize::new(0),
         })
     }
 
     pub(super) fn has_had_calls(&self) -> bool {
-        self.calls.load(Ordering::Relaxed) > 0
+        self.total_calls.load(Ordering::Relaxed) > 0
     }
 
-    pub(super) async fn until_unused(&self) {
+    /// Returns when the connection has been idle for a whole period, or soon if it is over the connection limit.
+    pub(super) async fn until_idle(&self) {
         if self.permit.is_none() {
-            return sleep(self.port.context.timings.drain).await;
+            return sleep(self.proxy.context.timings.drain).await;
         }
         loop {
-            let before = self.calls.load(Ordering::Relaxed);
-            sleep(self.port.context.timings.idle).await;
-            self.link.slots.forget_unused();
-            if self.calls.load(Ordering::Relaxed) == before
+            let before = self.total_calls.load(Ordering::Relaxed);
+            sleep(self.proxy.context.timings.idle).await;
+            self.shared.slots.forget_unused();
+            if self.total_calls.load(Ordering::Relaxed) == before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
                 return;
@@ -68,16 +70,17 @@ impl Connection {
         }
     }
 
-    /// Returns when the proxy is full, and this connection has only clients that were refused.
-    pub(super) async fn until_in_the_way(&self) {
+    /// Returns when the proxy is at its connection limit, and this connection has only clients that access control has
+    /// refused.
+    pub(super) async fn until_evictable(&self) {
         loop {
-            self.link.slots.refused.notified().await;
+            self.shared.slots.refused.notified().await;
             loop {
-                sleep(self.port.context.timings.rights_pause).await;
-                if self.link.slots.has_admitted() {
+                sleep(self.proxy.context.timings.rights_pause).await;
+                if self.shared.slots.has_admitted() {
                     break;
                 }
-                if self.port.connections.available_permits() == 0 {
+                if self.proxy.connection_permits.available_permits() == 0 {
                     return;
                 }
             }
@@ -86,17 +89,17 @@ impl Connection {
 
     /// Begins a call. The error names the limit that forbids it.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
+        self.total_calls.fetch_add(1, Ordering::Relaxed);
         let others = self.open_calls.fetch_add(1, Ordering::Relaxed);
         let call = OpenCall {
             connection: self.clone(),
-            _overhead: self.port.context.memory.overhead.charge(CALL_BYTES),
+            _overhead: self.proxy.context.memory.overhead.charge(CALL_BYTES),
         };
-        let most = self.port.context.config.grpc.max_streams;
+        let limit = self.proxy.context.config.grpc.max_streams;
         match &self.permit {
-            None => Err(self.port.too_many()),
-            Some(_) if others >= most => Err(format!(
-                "the connection has {most} open calls, no more are allowed (grpcMaxConcurrentCallsPerConnection)"
+            None => Err(self.proxy.connection_limit_message()),
+            Some(_) if others >= limit => Err(format!(
+                "the connection has {limit} open calls, no more are allowed (grpcMaxConcurrentCallsPerConnection)"
             )),
             Some(_) => Ok(call),
         }

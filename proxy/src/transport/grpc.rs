@@ -1,4 +1,5 @@
-//! From an HTTP/2 request to a call, and from its result to the response.
+//! The proxy's gRPC layer on top of HTTP/2: routes a request by its path to the health service or a messaging handler,
+//! and builds the response body and trailers.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -50,30 +51,33 @@ async fn dispatch(
     headers: &Headers,
     body: Incoming,
 ) -> tonic::Result<ResponseBody> {
-    let Connection { port, link, .. } = &**connection;
-    let open = connection
+    let Connection { proxy, shared, .. } = &**connection;
+    let open_call = connection
         .open_call()
         .map_err(tonic::Status::resource_exhausted)?;
     let encoding = Encoding::named(headers.encoding.text())?;
     if let Some(method) = path.strip_prefix(HEALTH_SERVICE) {
-        let requests = Requests::new(body, health::LARGEST_REQUEST, encoding);
+        let requests = Requests::new(body, health::MAX_REQUEST_BYTES, encoding);
         return Ok(ResponseBody::new(
             health::answer(connection, method, requests).await?,
-            open,
+            open_call,
         ));
     }
-    let asked = path.strip_prefix(SERVICE);
-    let Some(method) = METHODS.into_iter().find(|method| Some(*method) == asked) else {
-        let why = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
-        return Err(tonic::Status::unimplemented(why));
+    let requested = path.strip_prefix(SERVICE);
+    let Some(method) = METHODS
+        .into_iter()
+        .find(|method| Some(*method) == requested)
+    else {
+        let reason = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
+        return Err(tonic::Status::unimplemented(reason));
     };
-    let frames = match handle_call(link, method, headers, body, encoding).await {
+    let frames = match handle_call(shared, method, headers, body, encoding).await {
         Ok((code, frames)) => {
-            port.counts.add(method, code);
+            proxy.counts.add(method, code);
             frames
         }
         Err(refusal) => {
-            port.counts.add(method, refusal.code);
+            proxy.counts.add(method, refusal.code);
             if refusal.code != code::MESSAGE_NOT_FOUND {
                 let client = headers.client_id.text();
                 let request = headers.request_id.text();
@@ -86,15 +90,15 @@ async fn dispatch(
                     "refused"
                 );
             }
-            link.responses.one(&Outcome {
+            shared.responses.one(&Outcome {
                 status: refusal.status(),
             })
         }
     };
-    Ok(ResponseBody::new(frames, open))
+    Ok(ResponseBody::new(frames, open_call))
 }
 
-/// The frames, followed by the status of gRPC.
+/// A response body: the gRPC messages, followed by trailers with the gRPC status.
 pub(super) struct ResponseBody {
     frames: Frames,
     /// `None` once the status is sent.
@@ -110,7 +114,7 @@ impl ResponseBody {
     }
 }
 
-/// For a response that has its status among its headers.
+/// An empty body, for a response that has its gRPC status in the headers.
 impl Default for ResponseBody {
     fn default() -> Self {
         Self {

@@ -1,4 +1,5 @@
-//! The service `grpc.health.v1.Health`, which balancers and Kubernetes ask. It agrees with `/readyz`, and needs no account.
+//! The proxy's standard gRPC health service, `grpc.health.v1.Health`, for load balancers and Kubernetes. It reports the
+//! same readiness as the HTTP endpoint `/readyz`, and needs no authentication.
 
 use std::sync::Arc;
 
@@ -6,13 +7,13 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::timeout;
 
 use crate::transport::connection::Connection;
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 use crate::wire::requests::{Requests, decode};
 use crate::wire::responses::Frames;
 use crate::wire::status::code;
 use crate::wire::{HealthCheckRequest, HealthCheckResponse, SERVICE, serving_status};
 
-pub(super) const LARGEST_REQUEST: usize = 1 << 10;
+pub(super) const MAX_REQUEST_BYTES: usize = 1 << 10;
 
 pub(super) async fn answer(
     connection: &Arc<Connection>,
@@ -24,24 +25,26 @@ pub(super) async fn answer(
             "the health service has Check and Watch",
         ));
     }
-    let port = &connection.port;
-    let context = &port.context;
-    let request: HealthCheckRequest =
-        timeout(context.timings.request_read, requests.only(&context.memory))
-            .await
-            .map_err(|_| tonic::Status::deadline_exceeded("the request has not ended"))?
-            .and_then(|(bytes, _)| decode(bytes))
-            .map_err(|refusal| match refusal.code {
-                code::BAD_REQUEST => tonic::Status::invalid_argument(refusal.message),
-                _ => tonic::Status::resource_exhausted(refusal.message),
-            })?;
+    let proxy = &connection.proxy;
+    let context = &proxy.context;
+    let request: HealthCheckRequest = timeout(
+        context.timings.request_read_timeout,
+        requests.only(&context.memory),
+    )
+    .await
+    .map_err(|_| tonic::Status::deadline_exceeded("the request has not ended"))?
+    .and_then(|(bytes, _)| decode(bytes))
+    .map_err(|refusal| match refusal.code {
+        code::BAD_REQUEST => tonic::Status::invalid_argument(refusal.message),
+        _ => tonic::Status::resource_exhausted(refusal.message),
+    })?;
     let served = SERVICE.trim_matches('/');
-    let is_known = request.service.is_empty() || request.service == served;
+    let is_known_service = request.service.is_empty() || request.service == served;
     if method == "Watch" {
-        Ok(watch(connection.clone(), is_known))
-    } else if is_known {
-        Ok(connection.link.responses.one(&HealthCheckResponse {
-            status: status_of(port),
+        Ok(watch(connection.clone(), is_known_service))
+    } else if is_known_service {
+        Ok(connection.shared.responses.one(&HealthCheckResponse {
+            status: status_of(proxy),
         }))
     } else {
         Err(tonic::Status::not_found(format!(
@@ -50,34 +53,34 @@ pub(super) async fn answer(
     }
 }
 
-fn status_of(port: &Port) -> i32 {
-    if port.unready_reason().is_none() {
+fn status_of(proxy: &ProxyState) -> i32 {
+    if proxy.unready_reason().is_none() {
         serving_status::SERVING
     } else {
         serving_status::NOT_SERVING
     }
 }
 
-/// The status, and each change of it until the proxy stops.
-fn watch(connection: Arc<Connection>, is_known: bool) -> Frames {
+/// Streams the current status, and then every change until the proxy stops.
+fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
     let changes = stream::unfold((connection, None), move |(connection, last)| async move {
-        let port = &connection.port;
-        let context = &port.context;
+        let proxy = &connection.proxy;
+        let context = &proxy.context;
         loop {
             let has_stopped = context.stopping.is_cancelled();
-            let next_stage = if port.draining.is_cancelled() {
+            let next_stage = if proxy.draining.is_cancelled() {
                 &context.stopping
             } else {
-                &port.draining
+                &proxy.draining
             };
-            let status = if is_known {
-                status_of(port)
+            let status = if is_known_service {
+                status_of(proxy)
             } else {
                 serving_status::SERVICE_UNKNOWN
             };
             if last != Some(status) {
                 let frame = connection
-                    .link
+                    .shared
                     .responses
                     .encode(&HealthCheckResponse { status });
                 return Some((Ok(frame), (connection, Some(status))));

@@ -1,4 +1,5 @@
-//! Serves one connection of HTTP/2.
+//! Serves one gRPC connection of the proxy with hyper's HTTP/2 server, until it ends, is idle, stalls or is evicted, or
+//! the proxy stops.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -13,39 +14,40 @@ use minimq_remoting::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::transport::authority::AnyAuthority;
+use crate::transport::authority::AuthorityRewriter;
 use crate::transport::connection::Connection;
 use crate::transport::executor::{CallExecutor, run_with_calls};
 use crate::transport::grpc;
-use crate::transport::port::Port;
+use crate::transport::port::ProxyState;
 
-/// HTTP/2 allows so many streams beyond the limit. At its own limit clients wait in silence, and do not learn why.
+/// HTTP/2's stream limit is this much higher than the proxy's call limit, so that excess calls get an error. At the
+/// HTTP/2 limit, clients would wait without learning why.
 const SURPLUS_STREAMS: usize = 100;
 
 pub(super) async fn serve(
-    port: &Arc<Port>,
+    proxy: &Arc<ProxyState>,
     stream: Stream,
     first_byte: u8,
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    let stream = AnyAuthority::new(stream, first_byte);
-    let connection = Connection::new(port.clone(), peer, permit);
+    let stream = AuthorityRewriter::new(stream, first_byte);
+    let connection = Connection::new(proxy.clone(), peer, permit);
     if let Err(error) = run_with_calls(|executor| run(&connection, stream, executor)).await
         && !connection.has_had_calls()
     {
-        port.log_failure(peer, &error);
+        proxy.log_failure(peer, &error);
     }
-    connection.link.slots.close();
+    connection.shared.slots.close();
 }
 
 async fn run(
     connection: &Arc<Connection>,
-    stream: AnyAuthority,
+    stream: AuthorityRewriter,
     executor: CallExecutor,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let Connection { port, link, .. } = &**connection;
-    let context = &port.context;
+    let Connection { proxy, shared, .. } = &**connection;
+    let context = &proxy.context;
     let stopping = &context.stopping;
     let service = service_fn(|request| grpc::serve(connection.clone(), request));
     let mut served = pin!(
@@ -61,12 +63,12 @@ async fn run(
     );
     tokio::select! {
         ended = &mut served => return Ok(ended?),
-        () = connection.until_unused() => {}
-        () = link.responses.until_stalled(context.timings.response_read) => {
-            tracing::warn!(peer = %link.peer_text, "a client does not read its responses: its connection is closed");
+        () = connection.until_idle() => {}
+        () = shared.responses.until_stalled(context.timings.response_read_timeout) => {
+            tracing::warn!(peer = %shared.peer_text, "a client does not read its responses: its connection is closed");
             return Ok(());
         }
-        () = connection.until_in_the_way() => return Ok(()),
+        () = connection.until_evictable() => return Ok(()),
         () = stopping.cancelled() => {}
     }
     served.as_mut().graceful_shutdown();

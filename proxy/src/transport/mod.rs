@@ -1,4 +1,5 @@
-//! From a TCP connection to its calls: `accept`, then `protocols`, then `http2`, then `grpc`.
+//! The proxy's network layer. `accept` takes a TCP connection, `protocols` does TLS and detects the protocol, `http2`
+//! serves the connection, and `grpc` turns each request into a call.
 
 pub(crate) mod accept;
 mod authority;

@@ -1,4 +1,5 @@
-//! What all connections of a proxy share.
+//! The state shared by all connections on the proxy's port, both gRPC and remoting: the TLS acceptor, the connection
+//! limit, call counts and readiness.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,41 +17,42 @@ use crate::calls::context::Context;
 use crate::gateway::shared::Gateway;
 use crate::upstream::reachability::Reachability;
 
-pub(crate) struct Port {
+pub(crate) struct ProxyState {
     pub(crate) context: Arc<Context>,
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) reachability: Arc<Reachability>,
     pub(super) acceptor: Option<Arc<Acceptor>>,
     /// The permits of `grpcMaxConnections`.
-    pub(super) connections: Arc<Semaphore>,
-    pub(crate) counts: Counts,
-    /// When a connection without a call, and one beyond the limit, was last logged.
-    failure_logged: Mutex<Option<Instant>>,
-    pub(super) limit_logged: Mutex<Option<Instant>>,
-    /// The same for one that was refused for the PROXY protocol.
-    pub(super) header_logged: Mutex<Option<Instant>>,
-    /// The first stage of a stop: health checks fail, and all calls are still served.
+    pub(super) connection_permits: Arc<Semaphore>,
+    pub(crate) counts: CallCounts,
+    /// When a connection that failed before its first call was last logged, for rate limiting.
+    last_failure_warning: Mutex<Option<Instant>>,
+    /// When a connection over the limit was last logged.
+    pub(super) last_limit_warning: Mutex<Option<Instant>>,
+    /// When a bad or missing PROXY protocol header was last logged.
+    pub(super) last_header_warning: Mutex<Option<Instant>>,
+    /// Cancelled when shutdown begins: health checks then fail, but calls are still served.
     pub(crate) draining: CancellationToken,
 }
 
-impl Port {
+impl ProxyState {
     pub(crate) fn new(context: Arc<Context>, gateway: Gateway) -> Result<Self, TlsError> {
         Ok(Self {
             gateway: Arc::new(gateway),
             reachability: Arc::new(Reachability::new()),
             acceptor: Acceptor::for_grpc(context.config.tls())?,
-            connections: Arc::new(Semaphore::new(context.config.grpc.max_connections)),
-            counts: Counts::default(),
-            failure_logged: Mutex::default(),
-            limit_logged: Mutex::default(),
-            header_logged: Mutex::default(),
+            connection_permits: Arc::new(Semaphore::new(context.config.grpc.max_connections)),
+            counts: CallCounts::default(),
+            last_failure_warning: Mutex::default(),
+            last_limit_warning: Mutex::default(),
+            last_header_warning: Mutex::default(),
             draining: CancellationToken::new(),
             context,
         })
     }
 
     pub(crate) fn connection_count(&self) -> usize {
-        self.context.config.grpc.max_connections - self.connections.available_permits()
+        self.context.config.grpc.max_connections - self.connection_permits.available_permits()
     }
 
     /// Why balancers should send no clients here.
@@ -69,29 +71,32 @@ impl Port {
         reasons.into_iter().flatten()
     }
 
-    /// Why it serves nobody, if no other server can notice that.
-    pub(crate) fn own_trouble(&self) -> Option<String> {
+    /// A problem that only this proxy can detect: its certificate has expired, or it reaches no broker.
+    pub(crate) fn local_problem(&self) -> Option<String> {
         minimq_common::tls::trouble(&*self.context.config)
             .or_else(|| self.reachability.own_trouble())
     }
 
     pub(super) fn log_failure(&self, peer: SocketAddr, cause: &dyn Display) {
-        if is_due(&self.failure_logged, self.context.timings.warning_interval) {
+        if is_due(
+            &self.last_failure_warning,
+            self.context.timings.warning_interval,
+        ) {
             tracing::warn!(%peer, "a connection to the proxy has failed before its first call: {cause}");
         }
     }
 
-    pub(super) fn too_many(&self) -> String {
-        let most = self.context.config.grpc.max_connections;
-        format!("the proxy has {most} connections, no more are allowed (grpcMaxConnections)")
+    pub(super) fn connection_limit_message(&self) -> String {
+        let limit = self.context.config.grpc.max_connections;
+        format!("the proxy has {limit} connections, no more are allowed (grpcMaxConnections)")
     }
 }
 
 /// The calls so far, by method and result code.
 #[derive(Default)]
-pub(crate) struct Counts(Mutex<BTreeMap<(&'static str, i32), u64>>);
+pub(crate) struct CallCounts(Mutex<BTreeMap<(&'static str, i32), u64>>);
 
-impl Counts {
+impl CallCounts {
     pub(crate) fn add(&self, method: &'static str, code: i32) {
         *self.0.lock().entry((method, code)).or_default() += 1;
     }

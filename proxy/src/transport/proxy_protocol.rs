@@ -9,9 +9,9 @@ use minimq_common::grpc::Networks;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-const TEXT_START: &[u8] = b"PROXY ";
-const LONGEST_LINE: usize = 107;
-const BINARY_START: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+const V1_PREFIX: &[u8] = b"PROXY ";
+const MAX_V1_LINE_BYTES: usize = 107;
+const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const LOCAL: u8 = 0x20;
 const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
@@ -20,7 +20,7 @@ const TCP6: u8 = 0x21;
 /// The client's address, or `None` if the connection ends or stays silent, as a probe of the port does.
 ///
 /// A balancer must send the header. If it were optional, a client could send its own through a balancer that adds none.
-pub(crate) async fn client_of(
+pub(crate) async fn read_client_address(
     stream: &mut TcpStream,
     peer: SocketAddr,
     balancers: &Networks,
@@ -39,7 +39,7 @@ pub(crate) async fn client_of(
                 client.port(),
             )));
         }
-        if TEXT_START.starts_with(&first) || BINARY_START.starts_with(&first) {
+        if V1_PREFIX.starts_with(&first) || V2_SIGNATURE.starts_with(&first) {
             return Err(io::Error::other(
                 "it has a header, but its address is not in grpcProxyProtocolFrom: add the balancer there",
             ));
@@ -49,26 +49,26 @@ pub(crate) async fn client_of(
     tokio::time::timeout(time, read).await.unwrap_or(Ok(None))
 }
 
-fn damaged() -> io::Error {
+fn malformed_header() -> io::Error {
     io::Error::other("its header is damaged")
 }
 
-/// Reads no byte beyond the header. `None`: it names no client of TCP, as in the balancer's own health check.
+/// Reads exactly the header. Returns `None` if it names no TCP client, as in the balancer's own health check.
 async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
-    let mut start = [0; BINARY_START.len()];
+    let mut start = [0; V2_SIGNATURE.len()];
     stream.read_exact(&mut start).await?;
-    if start == *BINARY_START {
+    if start == *V2_SIGNATURE {
         return read_binary(stream).await;
     }
-    if !start.starts_with(TEXT_START) {
+    if !start.starts_with(V1_PREFIX) {
         return Err(io::Error::other(
             "its address is in grpcProxyProtocolFrom, but it has no header: let the balancer send one",
         ));
     }
     let mut line = start.to_vec();
     while !line.ends_with(b"\r\n") {
-        if line.len() == LONGEST_LINE {
-            return Err(damaged());
+        if line.len() == MAX_V1_LINE_BYTES {
+            return Err(malformed_header());
         }
         line.push(stream.read_u8().await?);
     }
@@ -78,9 +78,9 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         [_, "UNKNOWN", ..] => Ok(None),
         [_, "TCP4" | "TCP6", ip, _, port, _] => match (ip.parse(), port.parse()) {
             (Ok(ip), Ok(port)) => Ok(Some(SocketAddr::new(ip, port))),
-            _ => Err(damaged()),
+            _ => Err(malformed_header()),
         },
-        _ => Err(damaged()),
+        _ => Err(malformed_header()),
     }
 }
 
@@ -92,12 +92,12 @@ async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         (PROXY, TCP4) => Some(read_source::<4>(&mut rest).await?),
         (PROXY, TCP6) => Some(read_source::<16>(&mut rest).await?),
         (PROXY | LOCAL, _) => None,
-        _ => return Err(damaged()),
+        _ => return Err(malformed_header()),
     };
     // Extensions follow, such as the endpoint of a cloud's private network.
     tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
     if rest.limit() > 0 {
-        return Err(damaged());
+        return Err(malformed_header());
     }
     Ok(client)
 }
@@ -122,7 +122,7 @@ mod tests {
 
     fn binary(command: u8, family: u8, content: &[u8]) -> Vec<u8> {
         [
-            &BINARY_START[..],
+            &V2_SIGNATURE[..],
             &[command, family, 0, content.len() as u8],
             content,
         ]
@@ -198,10 +198,10 @@ mod tests {
             assert_eq!(in_parts, result, "seed {seed}");
 
             let read = bytes.len() - rest.len();
-            let end = if let Some([_, _, high, low, ..]) = bytes.strip_prefix(BINARY_START) {
-                Some(BINARY_START.len() + 4 + usize::from(u16::from_be_bytes([*high, *low])))
+            let end = if let Some([_, _, high, low, ..]) = bytes.strip_prefix(V2_SIGNATURE) {
+                Some(V2_SIGNATURE.len() + 4 + usize::from(u16::from_be_bytes([*high, *low])))
             } else {
-                assert!(read <= LONGEST_LINE, "seed {seed}");
+                assert!(read <= MAX_V1_LINE_BYTES, "seed {seed}");
                 bytes
                     .windows(2)
                     .position(|pair| pair == b"\r\n")

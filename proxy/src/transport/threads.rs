@@ -1,4 +1,5 @@
-//! Keeps each connection on one thread, together with the tasks that it starts, such as its connections to brokers.
+//! Pins each proxy connection to one thread, together with the tasks that it spawns, such as its connections to
+//! brokers.
 //!
 //! A call wakes its connection several times. A runtime that steals work often continues it on another core, whose cache lacks the
 //! open calls, and whose allocator has to hand their memory back. That costs up to a fifth of the processor time.
@@ -10,7 +11,7 @@ use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// Threads start when they are needed. They end, with all their tasks, when this is dropped.
+/// A pool of single-threaded runtimes, started on demand. They end, with all their tasks, when the pool is dropped.
 pub(super) struct ConnectionThreads {
     threads: Vec<Thread>,
     limit: usize,
@@ -18,7 +19,7 @@ pub(super) struct ConnectionThreads {
 
 struct Thread {
     runtime: Handle,
-    /// Each of its connections has a clone.
+    /// Counts the thread's connections by its reference count: each holds a clone.
     load: Arc<()>,
     _end: oneshot::Sender<()>,
 }
@@ -51,7 +52,8 @@ impl Thread {
 }
 
 impl ConnectionThreads {
-    /// As many as the current runtime has. If that is one, no work is stolen, and connections stay there.
+    /// Allows as many threads as the current runtime has workers. With a single worker no work is stolen, so
+    /// connections stay on that runtime.
     pub(super) fn new() -> Self {
         let workers = Handle::current().metrics().num_workers();
         Self {
@@ -60,7 +62,7 @@ impl ConnectionThreads {
         }
     }
 
-    /// Runs a connection on the thread that has the fewest.
+    /// Runs a connection on the thread with the fewest connections.
     pub(super) fn spawn(&mut self, connection: impl Future<Output = ()> + Send + 'static) {
         if self.threads.len() < self.limit
             && self.threads.iter().all(|thread| thread.connections() > 0)

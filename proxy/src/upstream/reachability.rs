@@ -80,7 +80,7 @@ impl Reachability {
                     if is_worth_a_warning(&outage, before.as_ref()) {
                         tracing::warn!("{outage}");
                     }
-                    timings.name_server_answer
+                    timings.name_server_timeout
                 }
                 None => timings.route_refresh,
             };
@@ -112,7 +112,7 @@ fn is_worth_a_warning(outage: &Outage, before: Option<&Outage>) -> bool {
 /// Only an answer counts: a port mapping accepts connections without a broker behind it, and so does a broker that demands TLS.
 async fn ask(client: &Client, address: &str, timings: &Timings) -> Result<Command, CallError> {
     let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext(PROBE_FIELD, "true");
-    client.call(address, request, timings.probe_answer).await
+    client.call(address, request, timings.probe_timeout).await
 }
 
 async fn silent_masters(routes: &Routes, client: &Client, timings: &Timings) -> Vec<Arc<str>> {

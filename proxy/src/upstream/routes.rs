@@ -325,7 +325,7 @@ impl Routes {
     /// Asks one name server after the other, each once, until one answers, whatever the answer's code is.
     async fn ask(&self, request: Command) -> Result<Command> {
         let first = self.chosen.load(Ordering::Relaxed);
-        let timeout = self.timings.name_server_answer;
+        let timeout = self.timings.name_server_timeout;
         let count = self.name_servers.len();
         let mut why = String::new();
         for at in (first..first + count).map(|step| step % count) {
