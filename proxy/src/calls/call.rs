@@ -20,7 +20,7 @@ use crate::sessions::slot::{ClientBinding, ClientSlot};
 use crate::upstream::routes::Route;
 use crate::wire::headers::{Headers, credential, timeout_of};
 use crate::wire::responses::Responses;
-use crate::wire::status::{Refusal, Result, code, succeeded};
+use crate::wire::status::{Refusal, Result, check_answer, code};
 
 const MAX_CLIENT_ID_BYTES: usize = 255;
 
@@ -138,7 +138,7 @@ impl Call {
             let result = answer?
                 .await
                 .map_err(Refusal::from)
-                .and_then(|answer| succeeded(*answer));
+                .and_then(|answer| check_answer(*answer));
             self.record_result(address, needs_right, &result);
             result
         }
@@ -169,7 +169,7 @@ impl Call {
         if let Some(slot) = &self.slot {
             match result {
                 Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.record_refusal(),
-                Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
+                Err(refusal) if refusal.broker_code != Some(POLLING_TIMEOUT) => {}
                 _ => {
                     slot.set_authenticating_broker(address);
                     if needs_right {
@@ -180,9 +180,9 @@ impl Call {
         }
         if result
             .as_ref()
-            .is_err_and(|refusal| refusal.is_transient() && !refusal.is_about_route())
+            .is_err_and(|refusal| refusal.is_transient() && !refusal.suggests_stale_route())
         {
-            self.context.routes.suspect(address);
+            self.context.routes.mark_suspect(address);
         }
     }
 
@@ -225,7 +225,7 @@ impl Call {
 
     /// The route of a topic. It may be a few seconds old, and is empty if the topic does not exist.
     pub(crate) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
-        match self.context.routes.known(topic) {
+        match self.context.routes.cached(topic) {
             Some(route) => Ok(route),
             None => Box::pin(self.fresh_route(topic)).await,
         }
@@ -266,7 +266,7 @@ impl Call {
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
         if refusal.code > code::UNAUTHORIZED {
-            self.context.routes.fetch_later(topic);
+            self.context.routes.refresh_in_background(topic);
         }
         Err(refusal)
     }

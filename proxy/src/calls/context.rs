@@ -14,12 +14,12 @@ use crate::timings::Timings;
 use crate::upstream::body_limit::BodyLimit;
 use crate::upstream::connector::Connector;
 use crate::upstream::routes::Routes;
-use crate::wire::memory::Memory;
+use crate::wire::memory::MemoryBudget;
 
 pub(crate) struct Context {
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) timings: Timings,
-    pub(crate) memory: Memory,
+    pub(crate) memory: MemoryBudget,
     pub(crate) routes: Arc<Routes>,
     pub(super) connector: Arc<Connector>,
     pub(super) body_limit: BodyLimit,
@@ -47,7 +47,7 @@ impl Context {
         );
         Arc::new(Self {
             timings,
-            memory: Memory::new(settings.grpc.max_pending_bytes.0),
+            memory: MemoryBudget::new(settings.grpc.max_pending_bytes.0),
             routes,
             connector,
             body_limit: BodyLimit::new(config),

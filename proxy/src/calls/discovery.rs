@@ -67,7 +67,7 @@ fn queue(
 /// Refreshes the cached route. An SDK caches the response for up to 30 s and rejects calls based on it, so it must not
 /// be stale already.
 async fn refresh_route(call: &Call, topic: &str) {
-    if let Some(cached) = call.context.routes.known(topic) {
+    if let Some(cached) = call.context.routes.cached(topic) {
         call.changed_route(topic, &cached).await;
     }
 }

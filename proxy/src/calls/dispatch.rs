@@ -10,7 +10,7 @@ use crate::calls::link::ConnectionContext;
 use crate::calls::{discovery, membership, receive, send, settle, telemetry};
 use crate::wire::compression::Encoding;
 use crate::wire::headers::Headers;
-use crate::wire::requests::{Requests, damaged, decode};
+use crate::wire::requests::{RequestReader, decode, malformed_request};
 use crate::wire::responses::Frames;
 use crate::wire::status::{Refusal, Result, code, code_of};
 
@@ -48,7 +48,7 @@ pub(crate) async fn handle_call(
         context, responses, ..
     } = &**connection;
     if method == "Telemetry" {
-        let commands = Requests::new(body, MAX_REQUEST_BYTES, encoding);
+        let commands = RequestReader::new(body, MAX_REQUEST_BYTES, encoding);
         return Ok((code::OK, telemetry::open(connection, headers, commands)?));
     }
     let call = Call::new(connection, headers);
@@ -57,51 +57,52 @@ pub(crate) async fn handle_call(
         _ => MAX_REQUEST_BYTES,
     };
     let time = context.timings.request_read_timeout;
-    let mut requests = Requests::new(body, limit(), encoding);
+    let mut requests = RequestReader::new(body, limit(), encoding);
     let read = tokio::time::timeout(time, async {
         if let ("SendMessage", Ok(call)) = (method, &call)
-            && requests.announces_too_much().await?
+            && requests.announces_oversized().await?
         {
             Box::pin(call.refresh_body_limit()).await;
-            requests.set_largest(limit());
+            requests.set_max_len(limit());
         }
-        requests.only(&context.memory).await
+        requests.read_single(&context.memory).await
     });
-    let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
+    let too_slow = |_| malformed_request(format!("it has not ended in {} s", time.as_secs_f64()));
     let (bytes, mut charge) = read.await.map_err(too_slow)??;
     let call = call?;
     // This future would be as large as the largest handler's. So all handlers are boxed except the small one for
     // acknowledgements.
     let frames = match method {
-        "SendMessage" => responses.one(&Box::pin(send::send(&call, bytes, &mut charge)).await?),
+        "SendMessage" => responses.unary(&Box::pin(send::send(&call, bytes, &mut charge)).await?),
         "AckMessage" => {
             let response = settle::acknowledge(&call, decode(bytes)?, &mut charge).await?;
-            return Ok((code_of(&response.status), responses.one_if_room(&response)?));
+            return Ok((
+                code_of(&response.status),
+                responses.unary_if_room(&response)?,
+            ));
         }
         "ChangeInvisibleDuration" => {
             call.responses.check_room_for(bytes.len())?;
             let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
-            return Ok((code_of(&response.status), responses.one(&response)));
+            return Ok((code_of(&response.status), responses.unary(&response)));
         }
         "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, charge)).await?,
-        "ForwardMessageToDeadLetterQueue" => {
-            responses.one(&Box::pin(settle::forward_to_dead_letters(&call, decode(bytes)?)).await?)
-        }
+        "ForwardMessageToDeadLetterQueue" => responses
+            .unary(&Box::pin(settle::forward_to_dead_letters(&call, decode(bytes)?)).await?),
         "EndTransaction" => {
-            responses.one(&Box::pin(send::end_transaction(&call, decode(bytes)?)).await?)
+            responses.unary(&Box::pin(send::end_transaction(&call, decode(bytes)?)).await?)
         }
-        "RecallMessage" => responses.one(&Box::pin(send::recall(&call, decode(bytes)?)).await?),
+        "RecallMessage" => responses.unary(&Box::pin(send::recall(&call, decode(bytes)?)).await?),
         "QueryRoute" => {
-            responses.one_if_room(&Box::pin(discovery::route(&call, decode(bytes)?)).await?)?
+            responses.unary_if_room(&Box::pin(discovery::route(&call, decode(bytes)?)).await?)?
         }
-        "QueryAssignment" => {
-            responses.one_if_room(&Box::pin(discovery::assignment(&call, decode(bytes)?)).await?)?
-        }
+        "QueryAssignment" => responses
+            .unary_if_room(&Box::pin(discovery::assignment(&call, decode(bytes)?)).await?)?,
         "Heartbeat" => {
-            responses.one(&Box::pin(membership::heartbeat(&call, decode(bytes)?)).await?)
+            responses.unary(&Box::pin(membership::heartbeat(&call, decode(bytes)?)).await?)
         }
         "NotifyClientTermination" => {
-            responses.one(&Box::pin(membership::terminate(&call, decode(bytes)?)).await?)
+            responses.unary(&Box::pin(membership::terminate(&call, decode(bytes)?)).await?)
         }
         _ => {
             return Err(Refusal::new(

@@ -106,7 +106,7 @@ impl Call {
                 Err(failed) => return Err(failed),
                 Ok(answer) => {
                     if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
-                        self.context.body_limit.note(address, limit);
+                        self.context.body_limit.record_broker_limit(address, limit);
                     }
                     return Ok(Description::of(&answer));
                 }
@@ -209,7 +209,7 @@ impl Call {
         };
         if is_retry_or_dlq || masters.is_empty() {
             // Only a client with the permission learns that the topic is missing.
-            self.describe_at(self.context.routes.home_masters().await?, &query)
+            self.describe_at(self.context.routes.local_cluster_masters().await?, &query)
                 .await?;
         } else {
             query.creates = true;
@@ -222,7 +222,7 @@ impl Call {
                     .map(|address| call.call_broker(address, request.clone())),
             )
             .await;
-            self.context.routes.forget(topic);
+            self.context.routes.invalidate(topic);
             let route = self.fresh_route(topic).await?;
             if !route.brokers.is_empty() {
                 return Ok(route);
@@ -464,7 +464,11 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
         let routes = &call.context.routes;
-        let masters = timeout(call.with_short_timeout().time_left(), routes.home_masters()).await;
+        let masters = timeout(
+            call.with_short_timeout().time_left(),
+            routes.local_cluster_masters(),
+        )
+        .await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
         let master = masters
             .iter()

@@ -9,7 +9,7 @@ use minimq_protocol::name;
 
 use crate::calls::call::Call;
 use crate::wire::Resource;
-use crate::wire::resource::own_name;
+use crate::wire::resource::requested_name;
 use crate::wire::status::{Refusal, Result, code};
 
 type Check = fn(&str) -> std::result::Result<(), String>;
@@ -32,7 +32,7 @@ impl Call {
         resource: &'r Option<Resource>,
         check: Check,
     ) -> std::result::Result<Cow<'r, str>, String> {
-        let short = own_name(resource);
+        let short = requested_name(resource);
         check(short)?;
         // The SDK for Rust sends no header, and the one for Node.js leaves the namespace out of most resources.
         let namespace = match resource {

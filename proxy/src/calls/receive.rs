@@ -27,8 +27,8 @@ use crate::calls::membership::filter_of;
 use crate::calls::settle::{Backoff, PUSH_HANDLE_SUFFIX, Receipt};
 use crate::sessions::member::DEFAULT_GRPC_MESSAGE_LIMIT;
 use crate::upstream::routes::Broker;
-use crate::wire::memory::Pending;
-use crate::wire::message::{self, HostText};
+use crate::wire::memory::RequestCharge;
+use crate::wire::message::{self, HostTextCache};
 use crate::wire::responses::{Frames, append};
 use crate::wire::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
@@ -63,13 +63,13 @@ struct ReceiveRequest {
     /// The pop request for brokers. Each poll sets its own `pollTime`.
     pop: Command,
     _permit: OwnedSemaphorePermit,
-    _charge: Pending,
+    _charge: RequestCharge,
 }
 
 pub(crate) async fn receive(
     call: Call,
     mut request: ReceiveMessageRequest,
-    charge: Pending,
+    charge: RequestCharge,
 ) -> Result<Frames> {
     // The other fields of the queue must not take memory while the call waits.
     let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
@@ -134,7 +134,7 @@ fn validate_request(
     call: Call,
     request: &ReceiveMessageRequest,
     resource: Option<Resource>,
-    charge: Pending,
+    charge: RequestCharge,
 ) -> Result<ReceiveRequest> {
     let topic = call.topic(&resource)?.into_owned();
     let group = &*call.group(&request.group)?;
@@ -264,7 +264,7 @@ async fn wait_for_messages(
                 Ok(Some(batch)) => return Ok(Some(batch)),
                 Ok(None) => has_answer = true,
                 // The client has announced its termination, perhaps through another proxy.
-                Err(failed) if failed.remoting == Some(response::CONSUMER_NOT_ONLINE) => {
+                Err(failed) if failed.broker_code == Some(response::CONSUMER_NOT_ONLINE) => {
                     return Ok(None);
                 }
                 Err(failed) => refusal = Some(failed),
@@ -278,7 +278,7 @@ async fn wait_for_messages(
         if (is_requested_unknown
             || refusal
                 .as_ref()
-                .map_or(!has_answer, Refusal::is_about_route))
+                .map_or(!has_answer, Refusal::suggests_stale_route))
             && let Some(changed) = call.changed_route(topic, &route).await
         {
             route = changed;
@@ -322,7 +322,7 @@ async fn pop(
     {
         Ok(Ok(result)) => result,
         _ => {
-            receive.call.context.routes.suspect(address);
+            receive.call.context.routes.mark_suspect(address);
             Err(Refusal::transient(format!(
                 "broker {} has not answered the proxy in time",
                 broker.name
@@ -348,7 +348,7 @@ async fn fetch_batch(
         .await
     {
         Ok(answer) => answer,
-        Err(refusal) if refusal.remoting == Some(POLLING_TIMEOUT) => return Ok(None),
+        Err(refusal) if refusal.broker_code == Some(POLLING_TIMEOUT) => return Ok(None),
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
                 // Disconnect, so that the broker stops renewing messages that no client has received.
@@ -462,7 +462,7 @@ impl ReceivedBatch {
             .map(|record| record.size() + MESSAGE_OVERHEAD_BYTES)
             .sum();
         let mut part = Vec::with_capacity(stored.min(PART_BYTES));
-        let mut host_text = HostText::default();
+        let mut host_text = HostTextCache::default();
         let mut len = 0;
         let mut is_full = false;
         let status = ReceiveMessageResponse {
@@ -490,7 +490,7 @@ impl ReceivedBatch {
                 len += part.len();
                 // Split large parts. HTTP/2 buffers a part of any size at once, which would hide that the client has
                 // stopped reading.
-                let whole = call.responses.counted(std::mem::take(&mut part));
+                let whole = call.responses.into_charged(std::mem::take(&mut part));
                 parts.extend(
                     whole
                         .chunks(2 * PART_BYTES)
@@ -509,7 +509,7 @@ impl ReceivedBatch {
             append(&time, &mut part);
         }
         if !part.is_empty() {
-            parts.push(call.responses.counted(part));
+            parts.push(call.responses.into_charged(part));
         }
         parts
     }
@@ -518,7 +518,7 @@ impl ReceivedBatch {
     fn convert(
         &self,
         record: &MessageView,
-        host_text: &mut HostText,
+        host_text: &mut HostTextCache,
     ) -> Option<ReceiveMessageResponse> {
         let mut message = message::from_record(record, &self.receive.resource, host_text)
             .inspect_err(|error| {

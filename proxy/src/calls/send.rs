@@ -19,8 +19,8 @@ use minimq_protocol::{Command, Language, OffsetId};
 use crate::calls::call::Call;
 use crate::sessions::member::SendRules;
 use crate::upstream::routes::{Broker, Route};
-use crate::wire::memory::Pending;
-use crate::wire::message::{self, Checked};
+use crate::wire::memory::RequestCharge;
+use crate::wire::message::{self, ValidatedMessage};
 use crate::wire::requests::{decode, fields};
 use crate::wire::resource;
 use crate::wire::status::{Refusal, Result, Retry, code, ok, success};
@@ -39,7 +39,7 @@ const RESULT_BYTES: usize = 32;
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
-    charge: &mut Pending,
+    charge: &mut RequestCharge,
 ) -> Result<SendMessageResponse> {
     let ValidatedSend {
         topic,
@@ -150,14 +150,14 @@ struct ValidatedSend {
     /// The topic as the client names it.
     requested_name: String,
     /// Never empty.
-    messages: Vec<Checked>,
+    messages: Vec<ValidatedMessage>,
 }
 
 /// Before a body is refused for its size, the brokers are asked whether their limit was raised.
 async fn validate_with_current_limit(
     call: &Call,
     request: Bytes,
-    charge: &mut Pending,
+    charge: &mut RequestCharge,
 ) -> Result<ValidatedSend> {
     let limit = &call.context.body_limit;
     let known = limit.get();
@@ -178,7 +178,7 @@ fn validate(
     call: &Call,
     request: Bytes,
     max_body_bytes: usize,
-    charge: &mut Pending,
+    charge: &mut RequestCharge,
 ) -> Result<ValidatedSend> {
     let wrong_count = || {
         Refusal::new(
@@ -199,21 +199,21 @@ fn validate(
     }
     let mut topic = String::new();
     let mut requested_name = String::new();
-    let mut messages = Vec::<Checked>::with_capacity(request.messages.len());
+    let mut messages = Vec::<ValidatedMessage>::with_capacity(request.messages.len());
     let mut bytes = 0;
     for encoded in request.messages {
         let message = message::decode(encoded)?;
         let named = call.topic(&message.topic)?;
         if messages.is_empty() {
             topic = named.into_owned();
-            requested_name = resource::own_name(&message.topic).to_owned();
+            requested_name = resource::requested_name(&message.topic).to_owned();
         } else if topic != named {
             return Err(Refusal::new(
                 code::MESSAGE_CORRUPTED,
                 "the messages of one send must have the same topic",
             ));
         }
-        let message = message::check(&topic, message, max_body_bytes, charge)?;
+        let message = message::validate(&topic, message, max_body_bytes, charge)?;
         // A batch is stored as a whole, in one queue.
         if messages.first().is_some_and(|first| {
             first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
@@ -245,7 +245,7 @@ async fn send_with_retries(
     call: &Call,
     topic: &str,
     rules: SendRules,
-    messages: &[Checked],
+    messages: &[ValidatedMessage],
 ) -> Result<(String, Command)> {
     let first = &messages[0];
     let mut route = call.route(topic).await?;
@@ -284,7 +284,7 @@ async fn send_with_retries(
         let refusal = match attempt.await {
             Ok((broker, Ok(answer))) => return Ok((broker, answer)),
             Ok((broker, Err(refusal))) if rules.has_dedup_window => {
-                if refusal.retry == Retry::Unsure {
+                if refusal.retry == Retry::OutcomeUnknown {
                     pinned_broker = Some(broker);
                 }
                 refusal
@@ -300,7 +300,8 @@ async fn send_with_retries(
             }
             // Do not retry: a duplicate half message would be committed too, by a transaction check.
             Ok((_, Err(refusal)))
-                if refusal.retry == Retry::Unsure && first.kind == message_type::TRANSACTION =>
+                if refusal.retry == Retry::OutcomeUnknown
+                    && first.kind == message_type::TRANSACTION =>
             {
                 Refusal {
                     retry: Retry::No,
@@ -310,7 +311,7 @@ async fn send_with_retries(
             Ok((_, Err(refusal))) | Err(refusal) => refusal,
         };
         // The topic may have other queues or permissions by now, or a broker that takes what the known ones refuse.
-        if (refusal.is_about_route() || refusal.retry == Retry::Elsewhere)
+        if (refusal.suggests_stale_route() || refusal.retry == Retry::Elsewhere)
             && let Some(changed) = call.changed_route(topic, &route).await
         {
             route = changed;
@@ -347,7 +348,7 @@ fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)
 fn queue_for_dedup<'r>(
     call: &Call,
     route: &'r Route,
-    messages: &[Checked],
+    messages: &[ValidatedMessage],
     pinned_broker: Option<&str>,
 ) -> Option<(&'r Broker, i32)> {
     let dedup_id = messages
@@ -399,7 +400,7 @@ fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<
     .or_else(|| nth_queue(candidates, number))
 }
 
-fn send_request(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
+fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Result<Command> {
     let first = &messages[0];
     let batch = messages.len() > 1;
     let header = SendMessageRequestV2(header::SendMessageRequest {

@@ -14,7 +14,7 @@ use minimq_protocol::{Command, Language};
 
 use crate::calls::call::Call;
 use crate::sessions::ack_batches::Ack;
-use crate::wire::memory::Pending;
+use crate::wire::memory::RequestCharge;
 use crate::wire::status::{Refusal, Result, code, code_of, ok, success};
 use crate::wire::{
     AckMessageRequest, AckMessageResponse, AckResult, ChangeInvisibleDurationRequest,
@@ -154,7 +154,7 @@ impl<'a> Receipt<'a> {
             Ok(answer) if answer.ext.contains(STALE) => Err(invalid(answer.remark())),
             Ok(_) => Ok(()),
             Err(Refusal {
-                remoting: Some(response::NO_MESSAGE | response::MESSAGE_ILLEGAL),
+                broker_code: Some(response::NO_MESSAGE | response::MESSAGE_ILLEGAL),
                 message,
                 ..
             }) => Err(invalid(&message)),
@@ -180,7 +180,7 @@ fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
 pub(crate) async fn acknowledge(
     call: &Call,
     request: AckMessageRequest,
-    charge: &mut Pending,
+    charge: &mut RequestCharge,
 ) -> Result<AckMessageResponse> {
     let AckMessageRequest {
         group,

@@ -22,9 +22,9 @@ use crate::calls::membership::{Description, filter_of};
 use crate::sessions::slot::ClientSlot;
 use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
-use crate::wire::memory::Pending;
-use crate::wire::requests::{Requests, decode};
-use crate::wire::resource::own_name;
+use crate::wire::memory::RequestCharge;
+use crate::wire::requests::{RequestReader, decode};
+use crate::wire::resource::requested_name;
 use crate::wire::responses::Frames;
 use crate::wire::status::{Refusal, Result, code, ok};
 use crate::wire::{
@@ -73,7 +73,7 @@ fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
 pub(crate) fn open(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
-    commands: Requests,
+    commands: RequestReader,
 ) -> Result<Frames> {
     // Only validate the headers. The client gets no slot on the connection until its first settings, when a broker
     // checks its account.
@@ -119,7 +119,7 @@ impl Drop for StreamGuard<'_> {
 async fn serve(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
-    mut commands: Requests,
+    mut commands: RequestReader,
     sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let Some(first) = next_settings(&connection.context, &mut commands).await? else {
@@ -145,8 +145,8 @@ async fn serve(
 /// `None` when the client has ended the stream.
 async fn next_settings(
     context: &Context,
-    commands: &mut Requests,
-) -> tonic::Result<Option<(Settings, Pending)>> {
+    commands: &mut RequestReader,
+) -> tonic::Result<Option<(Settings, RequestCharge)>> {
     while let Some((bytes, mut charge)) = commands
         .next(&context.memory)
         .await
@@ -162,8 +162,8 @@ async fn next_settings(
 
 async fn answer_commands(
     call: &Call,
-    first: (Settings, Pending),
-    mut commands: Requests,
+    first: (Settings, RequestCharge),
+    mut commands: RequestReader,
     sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
@@ -320,7 +320,7 @@ async fn describe(
         None => Vec::new(),
     };
     if masters.is_empty() {
-        masters = call.context.routes.home_masters().await?;
+        masters = call.context.routes.local_cluster_masters().await?;
     }
     call.describe_at(
         masters,
@@ -337,7 +337,7 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     for topic in &publishing.topics {
         let topic = Some(topic.clone());
         ignore_missing_topic(
-            call.ensure_publishing(&call.topic(&topic)?, own_name(&topic))
+            call.ensure_publishing(&call.topic(&topic)?, requested_name(&topic))
                 .await,
         )?;
     }

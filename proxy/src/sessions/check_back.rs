@@ -36,7 +36,8 @@ pub(crate) fn forward_check(
         queue_offset: header.tran_state_table_offset,
         broker: header.bname.unwrap_or_default(),
     };
-    let Ok(mut message) = message::from_record(&record, &None, &mut message::HostText::default())
+    let Ok(mut message) =
+        message::from_record(&record, &None, &mut message::HostTextCache::default())
     else {
         return tracing::warn!(
             topic,

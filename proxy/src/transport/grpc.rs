@@ -18,7 +18,7 @@ use crate::transport::connection::{Connection, OpenCall};
 use crate::transport::health;
 use crate::wire::compression::{ACCEPT_ENCODING, ACCEPTED, Encoding};
 use crate::wire::headers::Headers;
-use crate::wire::requests::Requests;
+use crate::wire::requests::RequestReader;
 use crate::wire::responses::Frames;
 use crate::wire::status::code;
 use crate::wire::{HEALTH_SERVICE, Outcome, SERVICE};
@@ -55,9 +55,9 @@ async fn dispatch(
     let open_call = connection
         .open_call()
         .map_err(tonic::Status::resource_exhausted)?;
-    let encoding = Encoding::named(headers.encoding.text())?;
+    let encoding = Encoding::from_header(headers.encoding.text())?;
     if let Some(method) = path.strip_prefix(HEALTH_SERVICE) {
-        let requests = Requests::new(body, health::MAX_REQUEST_BYTES, encoding);
+        let requests = RequestReader::new(body, health::MAX_REQUEST_BYTES, encoding);
         return Ok(ResponseBody::new(
             health::answer(connection, method, requests).await?,
             open_call,
@@ -90,7 +90,7 @@ async fn dispatch(
                     "refused"
                 );
             }
-            shared.responses.one(&Outcome {
+            shared.responses.unary(&Outcome {
                 status: refusal.status(),
             })
         }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::transport::connection::Connection;
 use crate::transport::port::ProxyState;
-use crate::wire::requests::{Requests, decode};
+use crate::wire::requests::{RequestReader, decode};
 use crate::wire::responses::Frames;
 use crate::wire::status::code;
 use crate::wire::{HealthCheckRequest, HealthCheckResponse, SERVICE, serving_status};
@@ -18,7 +18,7 @@ pub(super) const MAX_REQUEST_BYTES: usize = 1 << 10;
 pub(super) async fn answer(
     connection: &Arc<Connection>,
     method: &str,
-    requests: Requests,
+    requests: RequestReader,
 ) -> tonic::Result<Frames> {
     if !["Check", "Watch"].contains(&method) {
         return Err(tonic::Status::unimplemented(
@@ -29,7 +29,7 @@ pub(super) async fn answer(
     let context = &proxy.context;
     let request: HealthCheckRequest = timeout(
         context.timings.request_read_timeout,
-        requests.only(&context.memory),
+        requests.read_single(&context.memory),
     )
     .await
     .map_err(|_| tonic::Status::deadline_exceeded("the request has not ended"))?
@@ -43,7 +43,7 @@ pub(super) async fn answer(
     if method == "Watch" {
         Ok(watch(connection.clone(), is_known_service))
     } else if is_known_service {
-        Ok(connection.shared.responses.one(&HealthCheckResponse {
+        Ok(connection.shared.responses.unary(&HealthCheckResponse {
             status: status_of(proxy),
         }))
     } else {

@@ -74,7 +74,7 @@ impl ProxyState {
     /// A problem that only this proxy can detect: its certificate has expired, or it reaches no broker.
     pub(crate) fn local_problem(&self) -> Option<String> {
         minimq_common::tls::trouble(&*self.context.config)
-            .or_else(|| self.reachability.own_trouble())
+            .or_else(|| self.reachability.local_problem())
     }
 
     pub(super) fn log_failure(&self, peer: SocketAddr, cause: &dyn Display) {

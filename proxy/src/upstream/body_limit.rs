@@ -1,4 +1,5 @@
-//! The largest body that the proxy reads. It follows the brokers, whose limits can change while they run.
+//! The maximum message body size that the proxy accepts. It follows the limits that the brokers report, which can
+//! change at run time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,27 +10,27 @@ use parking_lot::Mutex;
 
 use crate::config::ProxyConfig;
 
-/// The end of the range of `maxMessageSize`.
-const LARGEST_POSSIBLE: usize = 16_000_000;
+/// The highest value that `maxMessageSize` can have.
+const MAX_POSSIBLE_LIMIT: usize = 16_000_000;
 
 pub(crate) struct BodyLimit {
-    /// The proxy's own `maxMessageSize`, if it is set.
+    /// The proxy's own `maxMessageSize` if it is set, and otherwise the highest possible value.
     ceiling: usize,
-    /// By the address of the broker.
-    of_brokers: Mutex<HashMap<Arc<str>, usize>>,
+    /// The limit of each broker, by address.
+    broker_limits: Mutex<HashMap<Arc<str>, usize>>,
     current: AtomicUsize,
 }
 
 impl BodyLimit {
     pub(crate) fn new(config: &Config<ProxyConfig>) -> Self {
-        let own = config.get().max_message_size;
+        let configured = config.get().max_message_size;
         Self {
             ceiling: match config.origin("maxMessageSize") {
-                Origin::Default => LARGEST_POSSIBLE,
-                _ => own,
+                Origin::Default => MAX_POSSIBLE_LIMIT,
+                _ => configured,
             },
-            of_brokers: Mutex::default(),
-            current: AtomicUsize::new(own),
+            broker_limits: Mutex::default(),
+            current: AtomicUsize::new(configured),
         }
     }
 
@@ -42,10 +43,10 @@ impl BodyLimit {
         self.get() < self.ceiling
     }
 
-    pub(crate) fn note(&self, broker: &Arc<str>, limit: usize) {
-        let mut of_brokers = self.of_brokers.lock();
-        of_brokers.insert(broker.clone(), limit);
-        let highest = of_brokers.values().copied().fold(limit, usize::max);
+    pub(crate) fn record_broker_limit(&self, broker: &Arc<str>, limit: usize) {
+        let mut broker_limits = self.broker_limits.lock();
+        broker_limits.insert(broker.clone(), limit);
+        let highest = broker_limits.values().copied().fold(limit, usize::max);
         self.current
             .store(highest.min(self.ceiling), Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
-//! Makes the clients with which sessions reach brokers, and limits what waits in all of them.
+//! Creates the remoting clients with which the proxy's sessions reach brokers, and limits the total bytes in their send
+//! queues.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use tokio::runtime::Handle;
 use crate::config::ProxyConfig;
 use crate::wire::status::{Refusal, Result, code};
 
-/// A socket takes a body of this size at once, so it does not wait in an outbox that was empty.
+/// Bodies up to this size are exempt from the limit: a socket accepts them at once if its send queue is empty.
 const SMALL_BODY: usize = 16 << 10;
 
 pub(crate) struct Connector {
@@ -17,11 +18,13 @@ pub(crate) struct Connector {
     pub(crate) local_brokers: Option<Dialer>,
     /// `grpcMaxPendingBytes`.
     limit: u64,
-    /// What brokers have not read yet. It stays when its call has timed out or was cancelled.
+    /// Counts the request bytes that brokers have not read yet. They stay queued even if their call times out or is
+    /// cancelled.
     outbox: SharedOutbox,
 }
 
-/// Keeps the broker's end of each pipe off the proxy's threads, because a broker's handlers may block.
+/// Wraps the dialer of in-process brokers, so that the broker's end of each connection runs on the current runtime. A
+/// broker's handlers may block, and must stay off the proxy's connection threads.
 fn in_current_runtime(dial: Dialer) -> Dialer {
     let runtime = Handle::current();
     Arc::new(move |address| {
@@ -53,15 +56,15 @@ impl Connector {
             .client(config, requests, self.local_brokers.clone())
     }
 
-    /// Refuses a large body while too much waits for brokers.
+    /// Refuses a large body while the send queues are full.
     pub(crate) fn check_room_for(&self, body_len: usize) -> Result<()> {
         if body_len <= SMALL_BODY || !self.outbox.is_full() {
             return Ok(());
         }
-        let why = format!(
+        let reason = format!(
             "{} bytes wait for brokers to read them, no more are allowed (grpcMaxPendingBytes)",
             self.limit
         );
-        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, reason))
     }
 }

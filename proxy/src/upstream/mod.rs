@@ -1,4 +1,5 @@
-//! The name servers and brokers, as the proxy sees them.
+//! The proxy's side of its connections to name servers and brokers: topic routes, broker clients, size limits and
+//! health probes.
 
 pub(crate) mod body_limit;
 pub(crate) mod connector;

@@ -1,4 +1,5 @@
-//! Watches whether the proxy reaches a name server and a master, even while it has no client.
+//! Periodically probes whether the proxy can reach a name server and the master brokers, even while it has no clients.
+//! The result decides the proxy's readiness.
 
 use std::sync::Arc;
 
@@ -44,13 +45,15 @@ impl Reachability {
         self.outage.lock().clone()
     }
 
-    /// The outage that only this proxy can see. Others notice themselves that name servers or masters are missing.
-    pub(crate) fn own_trouble(&self) -> Option<String> {
+    /// The outage, if it is one that only this proxy can detect: no broker answers it. Other servers detect missing
+    /// name servers or masters themselves.
+    pub(crate) fn local_problem(&self) -> Option<String> {
         let outage = self.outage()?;
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
-    /// Names a master of its cluster that it does not reach, while another one answers, such as the broker around it.
+    /// A message if one master of the proxy's cluster is unreachable while another answers, such as the broker that
+    /// embeds this proxy.
     pub(crate) fn partial_outage(&self) -> Option<String> {
         self.partial_outage.lock().clone()
     }
@@ -61,23 +64,24 @@ impl Reachability {
         client: Client,
         timings: Timings,
     ) {
-        let mut silent = Vec::new();
+        let mut unresponsive = Vec::new();
         loop {
             let outage = probe(&routes, &client, &timings).await.err();
             let before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
-            let silent_before = std::mem::take(&mut silent);
+            let unresponsive_before = std::mem::take(&mut unresponsive);
             if outage.is_none() {
-                silent = silent_masters(&routes, &client, &timings).await;
+                unresponsive = unresponsive_masters(&routes, &client, &timings).await;
             }
-            // A master that has just stopped is silent once, until the name servers notice.
+            // Require two failures in a row: a master that has just stopped fails one probe before the name servers
+            // remove it.
             self.set_unreachable(
-                silent
+                unresponsive
                     .iter()
-                    .find(|address| silent_before.contains(address)),
+                    .find(|address| unresponsive_before.contains(address)),
             );
             let pause = match outage {
                 Some(outage) => {
-                    if is_worth_a_warning(&outage, before.as_ref()) {
+                    if should_warn(&outage, before.as_ref()) {
                         tracing::warn!("{outage}");
                     }
                     timings.name_server_timeout
@@ -89,19 +93,20 @@ impl Reachability {
     }
 
     fn set_unreachable(&self, master: Option<&Arc<str>>) {
-        let now = master
+        let current = master
             .map(|address| format!("the proxy does not reach the master at {address}. {REMEDY}"));
-        let before = std::mem::replace(&mut *self.partial_outage.lock(), now.clone());
-        if now != before
-            && let Some(trouble) = now
+        let before = std::mem::replace(&mut *self.partial_outage.lock(), current.clone());
+        if current != before
+            && let Some(problem) = current
         {
-            tracing::warn!("{trouble}");
+            tracing::warn!("{problem}");
         }
     }
 }
 
-/// A proxy may well start before the rest of its cluster.
-fn is_worth_a_warning(outage: &Outage, before: Option<&Outage>) -> bool {
+/// Warns when an outage begins, or turns into unreachable brokers. Missing name servers or masters at startup are not
+/// logged, since a proxy may start before its cluster.
+fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     match before {
         None => true,
         Some(Outage::NoBrokerAnswers(_)) => false,
@@ -109,16 +114,25 @@ fn is_worth_a_warning(outage: &Outage, before: Option<&Outage>) -> bool {
     }
 }
 
-/// Only an answer counts: a port mapping accepts connections without a broker behind it, and so does a broker that demands TLS.
-async fn ask(client: &Client, address: &str, timings: &Timings) -> Result<Command, CallError> {
+/// Sends a request, since connecting proves nothing: a port mapping accepts connections without a broker behind it, and
+/// so does a broker that demands TLS.
+async fn probe_broker(
+    client: &Client,
+    address: &str,
+    timings: &Timings,
+) -> Result<Command, CallError> {
     let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext(PROBE_FIELD, "true");
     client.call(address, request, timings.probe_timeout).await
 }
 
-async fn silent_masters(routes: &Routes, client: &Client, timings: &Timings) -> Vec<Arc<str>> {
-    let masters = routes.home_masters().await.unwrap_or_default();
+async fn unresponsive_masters(
+    routes: &Routes,
+    client: &Client,
+    timings: &Timings,
+) -> Vec<Arc<str>> {
+    let masters = routes.local_cluster_masters().await.unwrap_or_default();
     let probes = masters.into_iter().map(|address| async move {
-        ask(client, &address, timings)
+        probe_broker(client, &address, timings)
             .await
             .is_err()
             .then_some(address)
@@ -136,7 +150,7 @@ async fn probe(routes: &Routes, client: &Client, timings: &Timings) -> Result<()
     }
     let calls = masters
         .iter()
-        .map(|address| Box::pin(ask(client, address, timings)));
+        .map(|address| Box::pin(probe_broker(client, address, timings)));
     match select_ok(calls).await {
         Ok(_) => Ok(()),
         Err(error) => Err(Outage::NoBrokerAnswers(error.to_string())),

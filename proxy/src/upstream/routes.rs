@@ -1,4 +1,5 @@
-//! The brokers of each topic in use, as the name servers tell them.
+//! The proxy's cache of topic routes, fetched from the name servers. A route lists a topic's broker sets (each a master
+//! and its slaves) with their queue counts. Also tracks *suspect* brokers, which have failed recently and are avoided.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,22 +18,23 @@ use tokio::time::Instant;
 use crate::timings::Timings;
 use crate::wire::status::{Refusal, Result};
 
-/// Protects the memory from a wrong answer.
-const MOST_QUEUES: i32 = 65_536;
-/// A route that no call asks for is fetched after so many periods of `route_refresh`. A resize counts on routes younger than 35 s.
+/// Caps the queue count in a name server's answer, to bound memory.
+const MAX_QUEUES: i32 = 65_536;
+/// An unused route is refreshed after this many periods of `route_refresh`. Resizing a topic relies on routes being
+/// younger than 35 s.
 const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
-/// One broker of a topic.
+/// One broker set of a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Broker {
     pub(crate) name: String,
     cluster: String,
     master: Option<Arc<str>>,
-    /// 0 without the permission.
+    /// Each count is 0 if the topic's permission forbids that access.
     pub(crate) read_queues: i32,
     pub(crate) write_queues: i32,
-    away_since: Option<Instant>,
+    absent_since: Option<Instant>,
 }
 
 impl Broker {
@@ -42,7 +44,8 @@ impl Broker {
     }
 }
 
-/// The brokers of a topic, by name. Those that are away stay for a while, so that message groups keep their queues.
+/// The brokers of a topic, sorted by name. A broker that is down stays listed for a while, so that FIFO message groups
+/// keep their queues.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Route {
     pub(crate) brokers: Vec<Broker>,
@@ -54,10 +57,10 @@ impl Route {
             let addresses = data
                 .broker_datas
                 .iter()
-                .find(|one| one.broker_name == queues.broker_name);
+                .find(|set| set.broker_name == queues.broker_name);
             let count = |is_allowed, count: i32| {
                 if is_allowed {
-                    count.clamp(0, MOST_QUEUES)
+                    count.clamp(0, MAX_QUEUES)
                 } else {
                     0
                 }
@@ -67,14 +70,14 @@ impl Route {
                 // A set that is down has no addresses.
                 cluster: addresses
                     .or(data.broker_datas.first())
-                    .and_then(|one| one.cluster.clone())
+                    .and_then(|set| set.cluster.clone())
                     .unwrap_or_default(),
                 master: addresses
-                    .and_then(|one| one.broker_addrs.get(&0))
+                    .and_then(|set| set.broker_addrs.get(&0))
                     .map(|address| Arc::from(&**address)),
                 read_queues: count(perm::is_readable(queues.perm), queues.read_queue_nums),
                 write_queues: count(perm::is_writable(queues.perm), queues.write_queue_nums),
-                away_since: None,
+                absent_since: None,
             }
         });
         Self {
@@ -94,10 +97,10 @@ impl Route {
 }
 
 #[derive(Default)]
-struct Topic {
-    /// The last route, and when a call last had it fetched.
-    known: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. When the last one began. If it has failed: when it ended, and why.
+struct CachedTopic {
+    /// The cached route, and when a call last triggered its refresh.
+    cached: Mutex<Option<(Arc<Route>, Instant)>>,
+    /// Locked during a fetch. Holds the start time of the last fetch, or its end time and error if it failed.
     fetching: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
@@ -108,8 +111,8 @@ pub(crate) struct Routes {
     /// `rocketMQClusterName`.
     cluster_name: Option<String>,
     /// The name server that has answered last.
-    chosen: AtomicUsize,
-    topics: RwLock<HashMap<String, Arc<Topic>>>,
+    preferred: AtomicUsize,
+    topics: RwLock<HashMap<String, Arc<CachedTopic>>>,
     suspects: RwLock<HashMap<Arc<str>, Instant>>,
 }
 
@@ -125,7 +128,7 @@ impl Routes {
                 tls,
                 ..ClientConfig::default()
             })?,
-            chosen: AtomicUsize::new(fastrand::usize(..name_servers.len())),
+            preferred: AtomicUsize::new(fastrand::usize(..name_servers.len())),
             name_servers,
             cluster_name,
             timings,
@@ -134,86 +137,94 @@ impl Routes {
         })
     }
 
-    /// The last route of a topic that exists. An old one is fetched again meanwhile.
-    pub(crate) fn known(self: &Arc<Self>, name: &str) -> Option<Arc<Route>> {
+    /// The cached route of a topic. If it is old, also starts a refresh in the background.
+    pub(crate) fn cached(self: &Arc<Self>, name: &str) -> Option<Arc<Route>> {
         let topic = self.topics.read().get(name)?.clone();
-        let mut known = topic.known.lock();
-        let (route, asked) = known.as_mut()?;
-        if asked.elapsed() >= self.timings.route_refresh {
-            *asked = Instant::now();
-            self.fetch_later(name);
+        let mut cached = topic.cached.lock();
+        let (route, requested_at) = cached.as_mut()?;
+        if requested_at.elapsed() >= self.timings.route_refresh {
+            *requested_at = Instant::now();
+            self.refresh_in_background(name);
         }
         Some(route.clone())
     }
 
-    pub(crate) fn fetch_later(self: &Arc<Self>, name: &str) {
+    pub(crate) fn refresh_in_background(self: &Arc<Self>, name: &str) {
         let routes = self.clone();
         let name = name.to_owned();
         tokio::spawn(async move { routes.fetch(&name, routes.timings.shared_fetch).await });
     }
 
-    /// Asks the name servers, unless they were asked at most `oldest` before this call. While none answers, the last route holds.
-    pub(crate) async fn fetch(&self, name: &str, oldest: Duration) -> Result<Arc<Route>> {
+    /// Fetches the route, unless the cached one is younger than `max_age`. Falls back to the cached route if no name
+    /// server answers.
+    pub(crate) async fn fetch(&self, name: &str, max_age: Duration) -> Result<Arc<Route>> {
         let topic = self
             .topics
             .write()
             .entry(name.to_owned())
             .or_default()
             .clone();
-        let route = self.update(name, &topic, oldest).await?;
-        if let Some((_, asked)) = &mut *topic.known.lock() {
-            *asked = Instant::now();
+        let route = self.update(name, &topic, max_age).await?;
+        if let Some((_, requested_at)) = &mut *topic.cached.lock() {
+            *requested_at = Instant::now();
         }
         Ok(route)
     }
 
     /// As [`Routes::fetch`], but the route does not count as used.
-    async fn update(&self, name: &str, topic: &Topic, oldest: Duration) -> Result<Arc<Route>> {
-        let begun = Instant::now();
+    async fn update(
+        &self,
+        name: &str,
+        topic: &CachedTopic,
+        max_age: Duration,
+    ) -> Result<Arc<Route>> {
+        let called_at = Instant::now();
         let mut previous = topic.fetching.lock().await;
-        let last = topic.known.lock().as_ref().map(|(route, _)| route.clone());
+        let last = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
         if let Some(last) = last.clone().filter(|_| {
             previous
                 .as_ref()
-                .is_some_and(|(at, _)| *at + oldest > begun)
+                .is_some_and(|(at, _)| *at + max_age > called_at)
         }) {
             return Ok(last);
         }
-        // Calls that have waited for silent name servers together do not wait again, one after the other.
+        // Share a failure that occurred while waiting for the lock, so that callers do not time out one after the
+        // other.
         if let Some((at, Some(refusal))) = &*previous
-            && *at > begun
+            && *at > called_at
         {
             return last.ok_or_else(|| refusal.clone());
         }
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let fetched = self
-            .ask_for_route(name, last.as_deref())
+            .fetch_merged_route(name, last.as_deref())
             .await
             .map(Arc::new);
         *previous = Some(match &fetched {
-            Ok(_) => (asked, None),
+            Ok(_) => (requested_at, None),
             Err(refusal) => (Instant::now(), Some(refusal.clone())),
         });
         let route = fetched.or_else(|refusal| last.ok_or(refusal))?;
-        let mut known = topic.known.lock();
-        let used = known.as_ref().map_or(asked, |(_, used)| *used);
-        *known = (!route.brokers.is_empty()).then(|| (route.clone(), used));
+        let mut cached = topic.cached.lock();
+        let used = cached.as_ref().map_or(requested_at, |(_, used)| *used);
+        *cached = (!route.brokers.is_empty()).then(|| (route.clone(), used));
         Ok(route)
     }
 
-    /// Lets the next fetch ask the name servers in any case, because the topic has changed.
-    pub(crate) fn forget(&self, name: &str) {
+    /// Drops the cached route, because the topic has changed.
+    pub(crate) fn invalidate(&self, name: &str) {
         self.topics.write().remove(name);
     }
 
-    async fn registered(&self, topic: &str) -> Result<Route> {
-        // The keys of an ordered topic also keep their queues at a set that this proxy has never seen.
+    async fn fetch_registered_route(&self, topic: &str) -> Result<Route> {
+        // Ask for absent broker sets too, so that an ordered topic's keys keep their queues at a set that this proxy
+        // has never seen.
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // The route then names the master itself, and no balancer.
+        // For Rust clients, the name server returns the master's own address instead of a load balancer's.
         request.language = minimq_protocol::Language::Rust;
-        let answer = self.ask(request).await?;
+        let answer = self.call_name_server(request).await?;
         match answer.code {
             response::TOPIC_NOT_EXIST => Ok(Route::default()),
             _ => Ok(Route::new(
@@ -222,46 +233,47 @@ impl Routes {
         }
     }
 
-    async fn ask_for_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
-        let mut route = self.registered(topic).await?;
+    async fn fetch_merged_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
+        let mut route = self.fetch_registered_route(topic).await?;
         let before = last.map_or(&[][..], |last| &last.brokers);
         if before
             .iter()
             .any(|broker| route.broker(&broker.name).is_none())
         {
-            // At a broker that is in the cluster but not in the route, the topic was deleted. It may have come back just now, so the
-            // route is fetched once more.
+            // If a broker is in the cluster but not in the route, the topic was deleted there. The broker may have just
+            // come back, so fetch the route again after the cluster info.
             let cluster = self.cluster().await?.broker_addr_table;
-            route = self.registered(topic).await?;
-            let away = before.iter().filter(|broker| {
+            route = self.fetch_registered_route(topic).await?;
+            let absent = before.iter().filter(|broker| {
                 route.broker(&broker.name).is_none()
                     && !cluster
                         .get(&broker.name)
-                        .is_some_and(|known| known.broker_addrs.contains_key(&0))
+                        .is_some_and(|set| set.broker_addrs.contains_key(&0))
                     && broker
-                        .away_since
+                        .absent_since
                         .is_none_or(|since| since.elapsed() < self.timings.route_retention)
             });
-            let away: Vec<_> = away
+            let absent: Vec<_> = absent
                 .map(|broker| Broker {
                     master: None,
-                    away_since: broker.away_since.or(Some(Instant::now())),
+                    absent_since: broker.absent_since.or(Some(Instant::now())),
                     ..broker.clone()
                 })
                 .collect();
-            route.brokers.extend(away);
+            route.brokers.extend(absent);
         }
         self.close_inactive_sets(&mut route).await?;
         route.brokers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(route)
     }
 
-    /// A set without a master cannot register that it was drained, and its message groups would keep waiting for it.
+    /// Removes the write queues of drained broker sets without a master. Such a set cannot register that change itself,
+    /// and its message groups would keep waiting for it.
     async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
         let is_awaited = |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
         if route.brokers.iter().any(is_awaited) {
             let answer = self
-                .ask(Command::request(request::GET_BROKER_CLUSTER_INFO))
+                .call_name_server(Command::request(request::GET_BROKER_CLUSTER_INFO))
                 .await?;
             for broker in &mut route.brokers {
                 if is_awaited(broker)
@@ -276,7 +288,7 @@ impl Routes {
 
     async fn cluster(&self) -> Result<ClusterInfo> {
         let answer = self
-            .ask(Command::request(request::GET_BROKER_CLUSTER_INFO))
+            .call_name_server(Command::request(request::GET_BROKER_CLUSTER_INFO))
             .await?;
         ClusterInfo::from_json(&answer.body).map_err(|_| unexpected(&answer))
     }
@@ -289,20 +301,20 @@ impl Routes {
             .collect())
     }
 
-    /// The masters to ask where no topic decides: those of the proxy's cluster, or all if that has none.
-    pub(crate) async fn home_masters(&self) -> Result<Vec<Arc<str>>> {
-        let home = self.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER);
+    /// The masters for requests without a topic: those of the proxy's cluster, or all masters if that cluster has none.
+    pub(crate) async fn local_cluster_masters(&self) -> Result<Vec<Arc<str>>> {
+        let local_cluster = self.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER);
         let brokers = self.cluster().await?.broker_addr_table.into_values();
         let mut masters: Vec<_> = brokers
             .filter_map(|mut broker| {
                 Some((
-                    broker.cluster.as_deref() == Some(home),
+                    broker.cluster.as_deref() == Some(local_cluster),
                     broker.broker_addrs.remove(&0)?,
                 ))
             })
             .collect();
-        if masters.iter().any(|(is_home, _)| *is_home) {
-            masters.retain(|(is_home, _)| *is_home);
+        if masters.iter().any(|(is_local, _)| *is_local) {
+            masters.retain(|(is_local, _)| *is_local);
         }
         Ok(masters
             .into_iter()
@@ -310,45 +322,46 @@ impl Routes {
             .collect())
     }
 
-    /// The masters of the template's route that get a new topic. They belong to one cluster, and all proxies choose alike.
+    /// The masters on which to auto-create a topic, given the route of the template topic. They belong to one cluster,
+    /// and all proxies choose the same.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
-        let chosen = self.cluster_name.as_ref().or(first);
+        let preferred = self.cluster_name.as_ref().or(first);
         let brokers = template
             .brokers
             .iter()
-            .filter(|broker| Some(&broker.cluster) == chosen);
+            .filter(|broker| Some(&broker.cluster) == preferred);
         brokers.filter_map(|broker| broker.master.clone()).collect()
     }
 
     /// Asks one name server after the other, each once, until one answers, whatever the answer's code is.
-    async fn ask(&self, request: Command) -> Result<Command> {
-        let first = self.chosen.load(Ordering::Relaxed);
+    async fn call_name_server(&self, request: Command) -> Result<Command> {
+        let first = self.preferred.load(Ordering::Relaxed);
         let timeout = self.timings.name_server_timeout;
         let count = self.name_servers.len();
-        let mut why = String::new();
+        let mut last_error = String::new();
         for at in (first..first + count).map(|step| step % count) {
             let addr = &self.name_servers[at];
             // The caller may give up before a silent name server has timed out. The next caller then begins with another one.
-            self.chosen.store((at + 1) % count, Ordering::Relaxed);
+            self.preferred.store((at + 1) % count, Ordering::Relaxed);
             match self.client.call(addr, request.clone(), timeout).await {
                 Ok(answer) => {
-                    self.chosen.store(at, Ordering::Relaxed);
+                    self.preferred.store(at, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(error) => {
                     tracing::debug!(%addr, %error, "name server does not answer");
-                    why = error.to_string();
+                    last_error = error.to_string();
                 }
             }
         }
         Err(Refusal::transient(format!(
-            "the proxy reaches no name server (namesrvAddr): {why}"
+            "the proxy reaches no name server (namesrvAddr): {last_error}"
         )))
     }
 
-    pub(crate) fn suspect(&self, address: &Arc<str>) {
+    pub(crate) fn mark_suspect(&self, address: &Arc<str>) {
         self.suspects
             .write()
             .insert(address.clone(), Instant::now());
@@ -361,31 +374,33 @@ impl Routes {
             .is_some_and(|since| since.elapsed() < self.timings.broker_avoidance)
     }
 
-    /// Forgets what is not in use, and keeps the other routes fresh.
+    /// Periodically evicts unused routes and expired suspects, and refreshes the other routes.
     pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
             self.suspects
                 .write()
                 .retain(|_, since| since.elapsed() < self.timings.broker_avoidance);
-            let is_used = |topic: &Topic| {
+            let is_used = |topic: &CachedTopic| {
                 topic
-                    .known
+                    .cached
                     .lock()
                     .as_ref()
-                    .is_some_and(|(_, asked)| asked.elapsed() < self.timings.route_retention)
+                    .is_some_and(|(_, requested_at)| {
+                        requested_at.elapsed() < self.timings.route_retention
+                    })
             };
             self.topics
                 .write()
                 .retain(|_, topic| Arc::strong_count(topic) > 1 || is_used(topic));
-            let oldest = IDLE_PERIODS * self.timings.route_refresh;
+            let max_age = IDLE_PERIODS * self.timings.route_refresh;
             for (name, topic) in self.topics.read().iter() {
                 let is_old = topic
                     .fetching
                     .try_lock()
-                    .is_ok_and(|last| last.as_ref().is_some_and(|(at, _)| at.elapsed() >= oldest));
+                    .is_ok_and(|last| last.as_ref().is_some_and(|(at, _)| at.elapsed() >= max_age));
                 if is_old {
                     let (routes, name, topic) = (self.clone(), name.clone(), topic.clone());
-                    tokio::spawn(async move { routes.update(&name, &topic, oldest).await });
+                    tokio::spawn(async move { routes.update(&name, &topic, max_age).await });
                 }
             }
             tokio::time::sleep(self.timings.route_refresh).await;

@@ -1,17 +1,18 @@
-//! Requests that gRPC has compressed. Responses are never compressed, which every client has to accept.
+//! Decompresses gRPC request messages (`grpc-encoding`). The proxy never compresses responses, which every client must
+//! accept.
 
 use std::io::Read;
 
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use http::{HeaderName, HeaderValue};
 
-use crate::wire::memory::Pending;
+use crate::wire::memory::RequestCharge;
 use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 pub(crate) const ACCEPTED: HeaderValue = HeaderValue::from_static("identity,deflate,gzip");
-/// So many bytes are unpacked before they are counted.
-const STEP: u64 = 32 << 10;
+/// Decompression proceeds in chunks of this size, each charged against the memory limit.
+const CHUNK_BYTES: u64 = 32 << 10;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Encoding {
@@ -21,8 +22,8 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// From the header `grpc-encoding`.
-    pub(crate) fn named(name: &str) -> tonic::Result<Self> {
+    /// Parses the value of the header `grpc-encoding`.
+    pub(crate) fn from_header(name: &str) -> tonic::Result<Self> {
         match name {
             "" | "identity" => Ok(Self::Identity),
             "deflate" => Ok(Self::Deflate),
@@ -33,29 +34,29 @@ impl Encoding {
         }
     }
 
-    /// Unpacks a message, and stops soon after `largest` bytes.
-    pub(crate) fn unpack(
+    /// Decompresses a message. Stops soon after `max_len` bytes, so the caller must check the length.
+    pub(crate) fn decompress(
         self,
-        packed: &[u8],
-        largest: usize,
-        pending: &mut Pending,
+        compressed: &[u8],
+        max_len: usize,
+        charge: &mut RequestCharge,
     ) -> Result<Vec<u8>> {
         let mut decoder: Box<dyn Read> = match self {
-            Self::Deflate => Box::new(ZlibDecoder::new(packed)),
-            Self::Gzip => Box::new(MultiGzDecoder::new(packed)),
+            Self::Deflate => Box::new(ZlibDecoder::new(compressed)),
+            Self::Gzip => Box::new(MultiGzDecoder::new(compressed)),
             Self::Identity => {
-                let why = "the request is marked as compressed, but its header grpc-encoding names no compression";
-                return Err(Refusal::new(code::BAD_REQUEST, why));
+                let reason = "the request is marked as compressed, but its header grpc-encoding names no compression";
+                return Err(Refusal::new(code::BAD_REQUEST, reason));
             }
         };
         let mut plain = Vec::new();
-        while plain.len() <= largest {
-            match decoder.by_ref().take(STEP).read_to_end(&mut plain) {
+        while plain.len() <= max_len {
+            match decoder.by_ref().take(CHUNK_BYTES).read_to_end(&mut plain) {
                 Ok(0) => break,
-                Ok(len) => pending.add(len)?,
+                Ok(len) => charge.add(len)?,
                 Err(error) => {
-                    let why = format!("the compressed request cannot be unpacked: {error}");
-                    return Err(Refusal::new(code::BAD_REQUEST, why));
+                    let reason = format!("the compressed request cannot be unpacked: {error}");
+                    return Err(Refusal::new(code::BAD_REQUEST, reason));
                 }
             }
         }

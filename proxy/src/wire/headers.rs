@@ -1,4 +1,4 @@
-//! The headers of a call.
+//! Extracts and parses the gRPC request headers that the proxy uses, such as the client id, credentials and timeout.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl From<HeaderMap> for Headers {
 pub(crate) struct Header(Option<HeaderValue>);
 
 impl Header {
-    /// Empty if the header is missing or no text.
+    /// The trimmed value. Empty if the header is missing or not UTF-8.
     pub(crate) fn text(&self) -> &str {
         let Some(value) = &self.0 else { return "" };
         str::from_utf8(value.as_bytes()).unwrap_or_default().trim()

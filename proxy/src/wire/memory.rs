@@ -1,4 +1,5 @@
-//! Counts the memory that clients make the proxy hold, and gives it back to the system when they have gone.
+//! Memory accounting of the proxy: limits the bytes held for gRPC requests, responses and subscriptions, and returns
+//! free memory to the operating system when the load drops.
 
 use std::time::Duration;
 
@@ -6,20 +7,21 @@ use minimq_common::internal::{ByteCount, Charge};
 
 use crate::wire::status::{Refusal, Result, code};
 
-/// Roughly what a connection with its client takes, and what an open call takes.
+/// The estimated memory of a connection with its client, and of a call in flight.
 pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
 pub(crate) const CALL_BYTES: usize = 8 << 10;
-/// Less than this is not worth giving back.
-const LEAST_RELEASED: usize = 1 << 20;
-/// Roughly what a subscription or a producer's topic takes beside its texts.
+/// A smaller drop in load does not trigger a release.
+const MIN_RELEASE_BYTES: usize = 1 << 20;
+/// The estimated memory of a subscription or a producer's topic, without its strings.
 const SUBSCRIPTION_BYTES: usize = 256;
-/// The session has one copy of a subscription, and the watch on the client's rights has two.
+/// The session has one copy of a subscription, and the task that watches the client's rights has two.
 const SUBSCRIPTION_COPIES: usize = 3;
 /// The subscriptions of one client may take this fraction of the limit, so that it leaves room for the others.
-const CLIENT_SHARE: u64 = 4;
+const CLIENT_SHARE_DIVISOR: u64 = 4;
 
-pub(crate) struct Memory {
-    /// `grpcMaxPendingBytes`. It applies to each of the next three, so that one kind cannot shut out the others.
+pub(crate) struct MemoryBudget {
+    /// `grpcMaxPendingBytes`. Applies separately to requests, responses and subscriptions, so that one kind cannot
+    /// starve the others.
     pub(crate) limit: u64,
     pub(crate) requests: ByteCount,
     pub(crate) responses: ByteCount,
@@ -29,7 +31,7 @@ pub(crate) struct Memory {
     pub(crate) overhead: ByteCount,
 }
 
-impl Memory {
+impl MemoryBudget {
     pub(crate) fn new(limit: u64) -> Self {
         Self {
             limit,
@@ -40,31 +42,32 @@ impl Memory {
         }
     }
 
-    pub(crate) fn new_request(&self) -> Pending {
-        Pending {
+    pub(crate) fn new_request(&self) -> RequestCharge {
+        RequestCharge {
             charge: self.requests.charge(0),
             limit: self.limit,
         }
     }
 
-    /// Counts a subscription or a producer's topic whose texts have this length, for the proxy and for its client.
+    /// Charges a subscription or a producer's topic with `len` bytes of strings against the client's limit and the
+    /// proxy's.
     pub(crate) fn charge_subscription(
         &self,
-        of_client: &ByteCount,
+        client_bytes: &ByteCount,
         len: usize,
     ) -> Result<[Charge; 2]> {
         let bytes = SUBSCRIPTION_COPIES * (SUBSCRIPTION_BYTES + len);
-        let share = self.limit / CLIENT_SHARE;
-        let mut own = of_client.charge(0);
+        let share = self.limit / CLIENT_SHARE_DIVISOR;
+        let mut client_charge = client_bytes.charge(0);
         let mut total = self.subscriptions.charge(0);
-        if own.try_add(bytes, share) && total.try_add(bytes, self.limit) {
-            return Ok([own, total]);
+        if client_charge.try_add(bytes, share) && total.try_add(bytes, self.limit) {
+            return Ok([client_charge, total]);
         }
-        let why = format!(
+        let reason = format!(
             "too many topics and filters: the proxy keeps {} bytes of them, and {share} for one client (grpcMaxPendingBytes)",
             self.limit
         );
-        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, reason))
     }
 
     /// Gives memory back whenever the load has been at most half of its peak for a whole period. Under a steady load it does
@@ -78,30 +81,31 @@ impl Memory {
                 + self.subscriptions.take_peak()
                 + self.overhead.take_peak();
             peak = load.max(peak);
-            if load <= peak / 2 && peak - load >= LEAST_RELEASED {
+            if load <= peak / 2 && peak - load >= MIN_RELEASE_BYTES {
                 let _ = tokio::task::spawn_blocking(release).await;
-                // Not down to the load at once: connections to brokers end some seconds after their clients.
+                // Lower the peak gradually, so that more releases follow: connections to brokers end some seconds after
+                // their clients.
                 peak -= (peak - load) / 4;
             }
         }
     }
 }
 
-/// The bytes of a request. They count to `grpcMaxPendingBytes` until this is dropped.
-pub(crate) struct Pending {
+/// The memory charged for one request. It counts against `grpcMaxPendingBytes` until this is dropped.
+pub(crate) struct RequestCharge {
     charge: Charge,
     limit: u64,
 }
 
-impl Pending {
+impl RequestCharge {
     pub(crate) fn add(&mut self, bytes: usize) -> Result<()> {
         if self.charge.try_add(bytes, self.limit) {
             return Ok(());
         }
-        let why = format!(
+        let reason = format!(
             "the open requests of the proxy have {} bytes, no more are allowed (grpcMaxPendingBytes)",
             self.limit
         );
-        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, reason))
     }
 }

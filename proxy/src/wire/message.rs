@@ -1,4 +1,5 @@
-//! Between a message of the protocol and a stored record. Clients of both protocols read each other's messages.
+//! Validates gRPC messages and converts them to the broker's format, and converts stored records back to gRPC messages.
+//! gRPC clients and classic remoting clients can read each other's messages.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -11,9 +12,9 @@ use minimq_protocol::sys_flag::message as flag;
 use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name, timer};
 use sha1::{Digest as _, Sha1};
 
-use crate::wire::memory::Pending;
-use crate::wire::requests::{damaged, fields};
-use crate::wire::resource::{added_namespace, own_name};
+use crate::wire::memory::RequestCharge;
+use crate::wire::requests::{fields, malformed_request};
+use crate::wire::resource::{added_namespace, requested_name};
 use crate::wire::status::{Refusal, Result, code};
 use crate::wire::{
     DIGEST_SHA1, DeadLetterQueue, Digest, ENCODING_GZIP, ENCODING_IDENTITY, Message, Property,
@@ -27,7 +28,8 @@ const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
 /// Between the names in that list. No name has a control character.
 const NAME_LIST_SEPARATOR: &str = "\t";
-/// The names that RocketMQ 5.5 reserves beside those of 4.x and of timers, and those that stand for a field of the protocol.
+/// Reserved property names in addition to those of RocketMQ 4.x and of timers: the names that 5.5 reserves, and those
+/// that store a field of the gRPC message.
 const RESERVED: [&str; 19] = [
     EMPTY_PROPERTIES,
     BORN_HOST,
@@ -51,25 +53,25 @@ const RESERVED: [&str; 19] = [
 ];
 
 // These limits are those of RocketMQ's proxy.
-const MOST_PROPERTIES: usize = 128;
-const MOST_PROPERTY_BYTES: usize = 16_384;
-const LONGEST_MESSAGE_GROUP: usize = 63;
-const LONGEST_RECOVERY_MS: i64 = 3_600_000;
-/// The bytes of a message id, a host name and a trace context.
-const LONGEST_TEXT: usize = 1024;
-/// The number of the field `body` of a message.
+const MAX_PROPERTIES: usize = 128;
+const MAX_PROPERTY_BYTES: usize = 16_384;
+const MAX_MESSAGE_GROUP_BYTES: usize = 63;
+const MAX_RECOVERY_MS: i64 = 3_600_000;
+/// The limit for a message id, a host name and a trace context.
+const MAX_TEXT_BYTES: usize = 1024;
+/// The protobuf field number of `Message::body`.
 const BODY_FIELD: u32 = 4;
-/// No message within these limits has more bytes in its other fields.
-const MOST_BESIDE_BODY: usize = 128 << 10;
-/// A stored body may grow to the size of a remoting frame.
-const LARGEST_UNPACKED: usize = 16 << 20;
+/// An upper bound on the encoded size of a valid message without its body.
+const MAX_NON_BODY_BYTES: usize = 128 << 10;
+/// A stored body may decompress to at most the size of a remoting frame.
+const MAX_DECOMPRESSED_BYTES: usize = 16 << 20;
 
 fn is_reserved(name: &str) -> bool {
     property::RESERVED.contains(&name) || RESERVED.contains(&name) || timer::is_timer_property(name)
 }
 
 /// A message that has passed the checks, in the form of a remoting send.
-pub(crate) struct Checked {
+pub(crate) struct ValidatedMessage {
     pub(crate) id: String,
     pub(crate) kind: i32,
     pub(crate) group: Option<String>,
@@ -79,45 +81,46 @@ pub(crate) struct Checked {
     pub(crate) body: Bytes,
 }
 
-fn require(holds: bool, code: i32, why: &str) -> Result<()> {
+fn require(holds: bool, code: i32, reason: &str) -> Result<()> {
     if holds {
         Ok(())
     } else {
-        Err(Refusal::new(code, why))
+        Err(Refusal::new(code, reason))
     }
 }
 
 /// Whether the text can be the value of a property. The stored form has control characters as separators.
-fn is_text(text: &str) -> bool {
+fn is_valid_property_text(text: &str) -> bool {
     !name::is_blank(text) && !text.contains(char::is_control)
 }
 
-fn given(text: &Option<String>) -> Option<&str> {
+fn non_empty(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
 pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     let others = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
     require(
-        encoded.len() <= MOST_BESIDE_BODY
-            || others().map(|(_, len)| len).sum::<usize>() <= MOST_BESIDE_BODY,
+        encoded.len() <= MAX_NON_BODY_BYTES
+            || others().map(|(_, len)| len).sum::<usize>() <= MAX_NON_BODY_BYTES,
         code::MESSAGE_PROPERTIES_TOO_LARGE,
         "a message has at most 128 KiB beside its body, and 16,384 bytes of properties, tag and keys",
     )?;
-    prost::Message::decode(encoded).map_err(damaged)
+    prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Adds to `pending` what the message takes beyond its bytes in the request.
-pub(crate) fn check(
+/// Validates a message and converts it for a send. Adds to `charge` the memory that it takes beyond its bytes in the
+/// request.
+pub(crate) fn validate(
     topic: &str,
     message: Message,
-    largest_body: usize,
-    pending: &mut Pending,
-) -> Result<Checked> {
+    max_body_bytes: usize,
+    charge: &mut RequestCharge,
+) -> Result<ValidatedMessage> {
     let system = message.system_properties.unwrap_or_default();
-    let packed_len = message.body.len();
-    let body = plain_body(message.body, system.body_encoding, largest_body)?;
-    pending.add(size_of::<Checked>() + body.len().saturating_sub(packed_len))?;
+    let compressed_len = message.body.len();
+    let body = plain_body(message.body, system.body_encoding, max_body_bytes)?;
+    charge.add(size_of::<ValidatedMessage>() + body.len().saturating_sub(compressed_len))?;
     check_properties(&message.user_properties, &system)?;
     let kind = kind_of(&system)?;
     let born_ms = system
@@ -172,7 +175,7 @@ pub(crate) fn check(
             properties.push(name, value);
         }
     }
-    Ok(Checked {
+    Ok(ValidatedMessage {
         id: system.message_id,
         kind,
         group: system.message_group.filter(|group| !group.is_empty()),
@@ -187,35 +190,37 @@ pub(crate) fn check(
     })
 }
 
-/// Bodies are stored unpacked, because remoting clients cannot read gzip.
-fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
-    let damaged = |error: &dyn std::fmt::Display| {
+/// Decompresses a body and checks its size. Bodies are stored uncompressed, because remoting clients cannot read gzip.
+fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
+    let corrupt = |error: &dyn std::fmt::Display| {
         Refusal::new(
             code::MESSAGE_CORRUPTED,
             format!("the body is marked as GZIP, but cannot be unpacked: {error}"),
         )
     };
     let too_large = || {
-        let why = format!("the body has more than {largest} bytes (maxMessageSize)");
-        Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why)
+        let reason = format!("the body has more than {max_len} bytes (maxMessageSize)");
+        Refusal::new(code::MESSAGE_BODY_TOO_LARGE, reason)
     };
     // A boxed slice has no spare capacity, which would not be counted.
     let body = match (encoding, &*body) {
-        (ENCODING_GZIP, packed @ [0x1F, 0x8B, ..]) => {
+        (ENCODING_GZIP, compressed @ [0x1F, 0x8B, ..]) => {
             let mut plain = Vec::new();
-            let unpacker = flate2::read::MultiGzDecoder::new(packed);
-            unpacker
-                .take(largest as u64 + 1)
+            let decoder = flate2::read::MultiGzDecoder::new(compressed);
+            decoder
+                .take(max_len as u64 + 1)
                 .read_to_end(&mut plain)
-                .map_err(|error| damaged(&error))?;
+                .map_err(|error| corrupt(&error))?;
             plain.into_boxed_slice().into()
         }
-        // The SDK for C++ marks zlib so.
-        (ENCODING_GZIP, packed) => match CompressionType::Zlib.decompress(packed, largest) {
-            Ok(plain) => plain.into_boxed_slice().into(),
-            Err(CompressionError::TooLarge { .. }) => return Err(too_large()),
-            Err(error) => return Err(damaged(&error)),
-        },
+        // The C++ SDK labels zlib data as GZIP.
+        (ENCODING_GZIP, compressed) => {
+            match CompressionType::Zlib.decompress(compressed, max_len) {
+                Ok(plain) => plain.into_boxed_slice().into(),
+                Err(CompressionError::TooLarge { .. }) => return Err(too_large()),
+                Err(error) => return Err(corrupt(&error)),
+            }
+        }
         _ => body,
     };
     require(
@@ -223,7 +228,7 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
         code::MESSAGE_BODY_EMPTY,
         "the body is empty",
     )?;
-    if body.len() > largest {
+    if body.len() > max_len {
         return Err(too_large());
     }
     Ok(body)
@@ -231,14 +236,14 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
 
 fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> {
     require(
-        user.len() <= MOST_PROPERTIES,
+        user.len() <= MAX_PROPERTIES,
         code::MESSAGE_PROPERTIES_TOO_LARGE,
         "a message has at most 128 properties",
     )?;
     for Property { key, value } in user {
-        let why = if is_reserved(key) {
+        let reason = if is_reserved(key) {
             "has a reserved name: choose another one"
-        } else if !is_text(key) || value.contains(char::is_control) {
+        } else if !is_valid_property_text(key) || value.contains(char::is_control) {
             "needs a name, and must have no control character in its name or value"
         } else {
             continue;
@@ -246,19 +251,22 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
         return Err(Refusal::new(
             code::ILLEGAL_MESSAGE_PROPERTY_KEY,
             format!(
-                "the property \"{:.64}\" {why}",
+                "the property \"{:.64}\" {reason}",
                 key.escape_debug().to_string()
             ),
         ));
     }
-    let tag = given(&system.tag);
+    let tag = non_empty(&system.tag);
     require(
-        tag.is_none_or(|tag| is_text(tag) && !tag.contains('|')),
+        tag.is_none_or(|tag| is_valid_property_text(tag) && !tag.contains('|')),
         code::ILLEGAL_MESSAGE_TAG,
         "a tag must not be blank, or have | or a control character",
     )?;
     require(
-        system.keys.iter().all(|key| key.is_empty() || is_text(key)),
+        system
+            .keys
+            .iter()
+            .all(|key| key.is_empty() || is_valid_property_text(key)),
         code::ILLEGAL_MESSAGE_KEY,
         "a key must not be blank, or have a control character",
     )?;
@@ -267,18 +275,20 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
         .map(|pair| pair.key.len() + pair.value.len())
         .chain(system.keys.iter().map(|key| key.len().max(1)));
     require(
-        lengths.sum::<usize>() + tag.map_or(0, str::len) <= MOST_PROPERTY_BYTES,
+        lengths.sum::<usize>() + tag.map_or(0, str::len) <= MAX_PROPERTY_BYTES,
         code::MESSAGE_PROPERTIES_TOO_LARGE,
         "properties, tag and keys have at most 16,384 bytes together",
     )?;
-    let fits = |text: &str| text.len() <= LONGEST_TEXT && !text.contains(char::is_control);
+    let fits = |text: &str| text.len() <= MAX_TEXT_BYTES && !text.contains(char::is_control);
     require(
-        fits(&system.message_id) && is_text(&system.message_id) && !system.message_id.contains(' '),
+        fits(&system.message_id)
+            && is_valid_property_text(&system.message_id)
+            && !system.message_id.contains(' '),
         code::ILLEGAL_MESSAGE_ID,
         "a message needs an id of up to 1,024 bytes, without spaces and control characters",
     )?;
     require(
-        fits(&system.born_host) && given(&system.trace_context).is_none_or(fits),
+        fits(&system.born_host) && non_empty(&system.trace_context).is_none_or(fits),
         code::BAD_REQUEST,
         "born host and trace context have up to 1,024 bytes, without control characters",
     )?;
@@ -286,13 +296,14 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
         system
             .transaction_recovery
             .as_ref()
-            .is_none_or(|time| (0..=LONGEST_RECOVERY_MS).contains(&time.ms())),
+            .is_none_or(|time| (0..=MAX_RECOVERY_MS).contains(&time.ms())),
         code::BAD_REQUEST,
         "the first check of a transaction can be put off by at most 1 hour",
     )?;
     require(
-        given(&system.message_group)
-            .is_none_or(|group| is_text(group) && group.len() <= LONGEST_MESSAGE_GROUP),
+        non_empty(&system.message_group).is_none_or(|group| {
+            is_valid_property_text(group) && group.len() <= MAX_MESSAGE_GROUP_BYTES
+        }),
         code::ILLEGAL_MESSAGE_GROUP,
         "a message group has up to 63 bytes, is not blank, and has no control character",
     )
@@ -303,14 +314,14 @@ fn kind_of(system: &SystemProperties) -> Result<i32> {
         matches!(
             system.message_type,
             0..=message_type::TRANSACTION | message_type::PRIORITY
-        ) && given(&system.lite_topic).is_none(),
+        ) && non_empty(&system.lite_topic).is_none(),
         code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
         "mini-MQ has no lite topics",
     )?;
     let kind = kind(
         system.message_type == message_type::TRANSACTION,
         system.delivery_timestamp.is_some(),
-        given(&system.message_group).is_some(),
+        non_empty(&system.message_group).is_some(),
     );
     if system.priority.is_none_or(|priority| priority < 0) {
         return Ok(kind);
@@ -337,9 +348,9 @@ fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
 
 /// The text of the last store host. The records of one answer mostly have the same, and formatting an address is slow.
 #[derive(Default)]
-pub(crate) struct HostText(Option<(SocketAddr, String)>);
+pub(crate) struct HostTextCache(Option<(SocketAddr, String)>);
 
-impl HostText {
+impl HostTextCache {
     fn of(&mut self, host: SocketAddr) -> String {
         self.0.take_if(|(known, _)| *known != host);
         let (_, text) = self.0.get_or_insert_with(|| (host, host.to_string()));
@@ -347,13 +358,14 @@ impl HostText {
     }
 }
 
-/// A record as a message of this topic. The body is unpacked, because no compression suits all SDKs.
+/// Converts a stored record to a gRPC message of `topic`. The body is decompressed, because no compression suits all
+/// SDKs.
 pub(crate) fn from_record(
     record: &MessageView,
     topic: &Option<Resource>,
-    host_text: &mut HostText,
+    host_text: &mut HostTextCache,
 ) -> std::result::Result<Message, CompressionError> {
-    let body = match record.plain_body(LARGEST_UNPACKED)? {
+    let body = match record.plain_body(MAX_DECOMPRESSED_BYTES)? {
         Cow::Borrowed(_) => record.body_bytes(),
         Cow::Owned(plain) => plain.into(),
     };
@@ -392,7 +404,8 @@ pub(crate) fn from_record(
             property::TRAN_MSG => is_transactional = value == "true",
             property::DELAY => is_delayed = value != "0",
             property::RETRY_TOPIC => origin = Some(value),
-            // The broker's own mark is the later property, and also tells the time of a message that asked for a delay.
+            // The broker's `TIMER_OUT_MS` comes later and wins. It also gives the delivery time of a message that was
+            // sent with a relative delay.
             property::TIMER_DELIVER_MS | property::TIMER_OUT_MS => {
                 system.delivery_timestamp = value.parse().ok().map(Time::of_ms)
             }
@@ -407,7 +420,7 @@ pub(crate) fn from_record(
         }
     }
     add_empty_properties(&empty, &mut user_properties);
-    let namespace = added_namespace(own_name(topic), record.topic());
+    let namespace = added_namespace(requested_name(topic), record.topic());
     if system.message_id.is_empty() {
         system.message_id = record.message_id().to_string();
     }
@@ -437,10 +450,14 @@ pub(crate) fn from_record(
     })
 }
 
-/// A classic client may have written the list, or have set a value since.
+/// Restores the empty-valued properties named in `list`. Skips invalid and existing names, because a remoting client
+/// may have written the list or set a value since.
 fn add_empty_properties(list: &str, properties: &mut Vec<Property>) {
-    for key in list.split(NAME_LIST_SEPARATOR).take(MOST_PROPERTIES) {
-        if is_text(key) && !is_reserved(key) && properties.iter().all(|known| known.key != key) {
+    for key in list.split(NAME_LIST_SEPARATOR).take(MAX_PROPERTIES) {
+        if is_valid_property_text(key)
+            && !is_reserved(key)
+            && properties.iter().all(|known| known.key != key)
+        {
             properties.push(Property {
                 key: key.to_owned(),
                 value: String::new(),

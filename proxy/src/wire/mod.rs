@@ -32,7 +32,7 @@ macro_rules! messages {
 /// The path of a method is this, followed by its name.
 pub const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
 
-/// The same for gRPC's own health service.
+/// The path prefix of the standard gRPC health service.
 pub const HEALTH_SERVICE: &str = "/grpc.health.v1.Health/";
 
 pub mod serving_status {
@@ -62,9 +62,10 @@ pub mod message_type {
     pub const DELAY: i32 = 3;
     pub const TRANSACTION: i32 = 4;
     pub const PRIORITY: i32 = 6;
-    /// What a topic without a type takes. It would not deliver by priority.
+    /// The types that a topic without a declared type accepts. `PRIORITY` is excluded, because such a topic would not
+    /// deliver by priority.
     pub const MIXED: [i32; 4] = [NORMAL, FIFO, DELAY, TRANSACTION];
-    /// With their names in the topic attribute `message.type`.
+    /// All types, with their names in the topic attribute `message.type`.
     pub const ALL: [(i32, &str); 5] = [
         (NORMAL, "NORMAL"),
         (FIFO, "FIFO"),
@@ -92,7 +93,8 @@ messages! {
         code: i32 = "1" [int32];
         message: String = "2" [string];
     }
-    /// A response with nothing but its status. Every response begins so.
+    /// A response with only a status. Every response type has its status in field 1, so this can stand in for any of
+    /// them.
     Outcome {
         status: Option<Status> = "1" [message, optional];
     }
@@ -193,7 +195,7 @@ messages! {
         request_timeout: Option<Time> = "4" [message, optional];
         publishing: Option<Publishing> = "5" [message, optional];
         subscription: Option<Subscription> = "6" [message, optional];
-        /// Returned as it came.
+        /// Not decoded, and echoed to the client.
         user_agent: Option<Bytes> = "7" [bytes = "bytes", optional];
         metric: Option<Metric> = "8" [message, optional];
     }
@@ -333,7 +335,7 @@ impl Time {
         }
     }
 
-    /// Rounded up, so that no message is early.
+    /// The value in milliseconds, rounded up so that no timed message is delivered early.
     pub fn ms(&self) -> i64 {
         let part = (i64::from(self.nanos) + 999_999).div_euclid(1_000_000);
         self.seconds.saturating_mul(1000).saturating_add(part)

@@ -1,4 +1,5 @@
-//! Reads the messages of a call. Memory is taken and counted as their bytes arrive, whatever length they announce.
+//! Reads the length-prefixed gRPC messages of a request body. Memory is allocated and charged as the bytes arrive, not
+//! by the length that the prefix announces.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -7,84 +8,93 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use crate::wire::compression::Encoding;
-use crate::wire::memory::{Memory, Pending};
+use crate::wire::memory::{MemoryBudget, RequestCharge};
 use crate::wire::status::{Refusal, Result, code};
 
-/// A buffer is at most so many times as large as what has arrived.
-const GROWTH: usize = 4;
+/// A buffer's capacity is at most this multiple of the bytes received so far.
+const MAX_GROWTH_FACTOR: usize = 4;
 
-pub(crate) struct Requests {
+pub(crate) struct RequestReader {
     body: Incoming,
     /// What is left of the last frame of HTTP/2.
     rest: Bytes,
-    largest: usize,
+    max_len: usize,
     encoding: Encoding,
 }
 
-pub(crate) fn damaged(why: impl std::fmt::Display) -> Refusal {
-    Refusal::new(code::BAD_REQUEST, format!("the request is damaged: {why}"))
+pub(crate) fn malformed_request(reason: impl std::fmt::Display) -> Refusal {
+    Refusal::new(
+        code::BAD_REQUEST,
+        format!("the request is damaged: {reason}"),
+    )
 }
 
 pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
-    M::decode(bytes).map_err(damaged)
+    M::decode(bytes).map_err(malformed_request)
 }
 
-impl Requests {
-    pub(crate) fn new(body: Incoming, largest: usize, encoding: Encoding) -> Self {
+impl RequestReader {
+    pub(crate) fn new(body: Incoming, max_len: usize, encoding: Encoding) -> Self {
         Self {
             body,
             rest: Bytes::new(),
-            largest,
+            max_len,
             encoding,
         }
     }
 
     /// Whether the first frame announces a message that is too large. Nothing is consumed.
-    pub(crate) async fn announces_too_much(&mut self) -> Result<bool> {
+    pub(crate) async fn announces_oversized(&mut self) -> Result<bool> {
         self.has_more().await?;
         let prefix = self.rest.first_chunk::<5>();
-        Ok(prefix.is_some_and(|[_, len @ ..]| u32::from_be_bytes(*len) as usize > self.largest))
+        Ok(prefix.is_some_and(|[_, len @ ..]| u32::from_be_bytes(*len) as usize > self.max_len))
     }
 
-    pub(crate) fn set_largest(&mut self, largest: usize) {
-        self.largest = largest;
+    pub(crate) fn set_max_len(&mut self, max_len: usize) {
+        self.max_len = max_len;
     }
 
-    /// The message of a call that has only one.
-    pub(crate) async fn only(mut self, memory: &Memory) -> Result<(Bytes, Pending)> {
+    /// Reads the single message of a unary call.
+    pub(crate) async fn read_single(
+        mut self,
+        memory: &MemoryBudget,
+    ) -> Result<(Bytes, RequestCharge)> {
         match self.next(memory).await? {
             Some(message) if !self.has_more().await? => Ok(message),
-            _ => Err(damaged("it must have exactly one message")),
+            _ => Err(malformed_request("it must have exactly one message")),
         }
     }
 
-    /// The next message. If this future is dropped, a message that has begun is lost.
-    pub(crate) async fn next(&mut self, memory: &Memory) -> Result<Option<(Bytes, Pending)>> {
+    /// Reads the next message. Not cancel-safe: dropping the future loses a partly read message.
+    pub(crate) async fn next(
+        &mut self,
+        memory: &MemoryBudget,
+    ) -> Result<Option<(Bytes, RequestCharge)>> {
         if !self.has_more().await? {
             return Ok(None);
         }
         let (is_compressed, len) = self.read_prefix().await?;
         self.check_length(len)?;
-        let mut pending = memory.new_request();
+        let mut charge = memory.new_request();
         let mut message = Vec::new();
         while message.len() < len {
             let part = self.read_at_most(len - message.len()).await?;
-            pending.add(part.len())?;
+            charge.add(part.len())?;
             let arrived = message.len() + part.len();
             if arrived > message.capacity() {
-                message.reserve_exact(len.min(arrived * GROWTH) - message.len());
+                message.reserve_exact(len.min(arrived * MAX_GROWTH_FACTOR) - message.len());
             }
             message.extend_from_slice(&part);
         }
         if is_compressed {
-            let mut unpacked = memory.new_request();
+            let mut decompressed_charge = memory.new_request();
             message = self
                 .encoding
-                .unpack(&message, self.largest, &mut unpacked)?;
+                .decompress(&message, self.max_len, &mut decompressed_charge)?;
             self.check_length(message.len())?;
-            pending = unpacked;
+            charge = decompressed_charge;
         }
-        Ok(Some((message.into(), pending)))
+        Ok(Some((message.into(), charge)))
     }
 
     /// Whether the message is compressed, and its length.
@@ -98,25 +108,27 @@ impl Requests {
         }
         let [compression, len @ ..] = prefix;
         if compression > 1 {
-            return Err(damaged("its flag of compression is neither 0 nor 1"));
+            return Err(malformed_request(
+                "its flag of compression is neither 0 nor 1",
+            ));
         }
         Ok((compression == 1, u32::from_be_bytes(len) as usize))
     }
 
     fn check_length(&self, len: usize) -> Result<()> {
-        if len > self.largest {
-            let why = format!(
+        if len > self.max_len {
+            let reason = format!(
                 "the request has more than {} bytes; only a send may be larger than 256 KiB, by maxMessageSize",
-                self.largest
+                self.max_len
             );
-            return Err(Refusal::new(code::PAYLOAD_TOO_LARGE, why));
+            return Err(Refusal::new(code::PAYLOAD_TOO_LARGE, reason));
         }
         Ok(())
     }
 
     async fn read_at_most(&mut self, len: usize) -> Result<Bytes> {
         if !self.has_more().await? {
-            return Err(damaged("it ends within a message"));
+            return Err(malformed_request("it ends within a message"));
         }
         Ok(self.rest.split_to(len.min(self.rest.len())))
     }
@@ -127,14 +139,17 @@ impl Requests {
             let Some(frame) = self.body.frame().await else {
                 return Ok(false);
             };
-            self.rest = frame.map_err(damaged)?.into_data().unwrap_or_default();
+            self.rest = frame
+                .map_err(malformed_request)?
+                .into_data()
+                .unwrap_or_default();
         }
         Ok(true)
     }
 }
 
-/// The number and the encoded length of each field of a message, up to the first damaged one. Lists are measured with it before
-/// they are decoded, because an empty item grows from 2 bytes to dozens.
+/// Yields the number and encoded length of each protobuf field, up to the first malformed one. Used to measure lists
+/// before decoding them, because an empty item grows from 2 bytes to dozens.
 pub(crate) fn fields(mut encoded: &[u8]) -> impl Iterator<Item = (u32, usize)> {
     std::iter::from_fn(move || {
         let before = encoded.len();

@@ -1,4 +1,5 @@
-//! Encodes the responses of one connection, and counts them until they are written to it.
+//! Encodes the gRPC responses of one proxy connection, and charges their bytes against a memory limit until they are
+//! written to the socket. Also detects a client that has stopped reading.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -10,14 +11,14 @@ use minimq_common::internal::{ByteCount, Charge};
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::wire::memory::Memory;
+use crate::wire::memory::MemoryBudget;
 use crate::wire::status::{Refusal, Result, code};
 
 /// One connection may take this fraction of the limit, so that a client that does not read leaves room for the others.
-const SHARE: u64 = 4;
+const CONNECTION_SHARE_DIVISOR: u64 = 4;
 /// A call may always have one response of this size. It costs less than the call itself.
-const SMALL: usize = 4 << 10;
-/// The flag of compression, and the length.
+const SMALL_RESPONSE_BYTES: usize = 4 << 10;
+/// The length of gRPC's message prefix: a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
 
 /// The messages of a response.
@@ -39,20 +40,21 @@ impl Frames {
 
 pub(crate) struct Responses {
     limit: u64,
-    of_proxy: ByteCount,
-    of_connection: ByteCount,
-    /// Each response of the present period has a clone.
+    proxy_bytes: ByteCount,
+    connection_bytes: ByteCount,
+    /// A token that every response of the current period holds. `until_stalled` replaces it, and later checks whether
+    /// the old one is still held.
     period: Mutex<Arc<()>>,
 }
 
-/// HTTP/2 drops this when the last byte is written.
-struct Unread {
+/// Response bytes with their memory charges. HTTP/2 drops this when the last byte is written.
+struct UnsentResponse {
     bytes: Vec<u8>,
     _charges: [Charge; 2],
     _period: Arc<()>,
 }
 
-impl AsRef<[u8]> for Unread {
+impl AsRef<[u8]> for UnsentResponse {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -68,11 +70,11 @@ pub(crate) fn append(message: &impl Message, out: &mut Vec<u8>) {
 }
 
 impl Responses {
-    pub(crate) fn new(memory: &Memory) -> Self {
+    pub(crate) fn new(memory: &MemoryBudget) -> Self {
         Self {
             limit: memory.limit,
-            of_proxy: memory.responses.clone(),
-            of_connection: ByteCount::default(),
+            proxy_bytes: memory.responses.clone(),
+            connection_bytes: ByteCount::default(),
             period: Mutex::default(),
         }
     }
@@ -80,51 +82,54 @@ impl Responses {
     pub(crate) fn encode(&self, message: &impl Message) -> Bytes {
         let mut bytes = Vec::new();
         append(message, &mut bytes);
-        self.counted(bytes)
+        self.into_charged(bytes)
     }
 
     /// A response of one message.
-    pub(crate) fn one(&self, message: &impl Message) -> Frames {
+    pub(crate) fn unary(&self, message: &impl Message) -> Frames {
         Frames::One(Some(self.encode(message)))
     }
 
-    /// For a response that may be large, to a call that can be repeated without harm.
-    pub(crate) fn one_if_room(&self, message: &impl Message) -> Result<Frames> {
+    /// Like `unary`, but refuses a large response at the memory limit. Only for calls that are safe to retry.
+    pub(crate) fn unary_if_room(&self, message: &impl Message) -> Result<Frames> {
         self.check_room_for(message.encoded_len())?;
-        Ok(self.one(message))
+        Ok(self.unary(message))
     }
 
-    /// For bytes that [`append`] has made.
-    pub(crate) fn counted(&self, bytes: Vec<u8>) -> Bytes {
-        let cost = bytes.capacity() + size_of::<Unread>();
-        Bytes::from_owner(Unread {
+    /// Wraps messages framed by [`append`], and charges their memory until the result is dropped.
+    pub(crate) fn into_charged(&self, bytes: Vec<u8>) -> Bytes {
+        let cost = bytes.capacity() + size_of::<UnsentResponse>();
+        Bytes::from_owner(UnsentResponse {
             bytes,
-            _charges: [self.of_proxy.charge(cost), self.of_connection.charge(cost)],
+            _charges: [
+                self.proxy_bytes.charge(cost),
+                self.connection_bytes.charge(cost),
+            ],
             _period: self.period.lock().clone(),
         })
     }
 
     /// Below the limit there is room for a response of any size, so that no message is too large to be delivered.
     pub(crate) fn has_room(&self) -> bool {
-        (self.of_proxy.get() as u64) < self.limit
-            && (self.of_connection.get() as u64) < self.limit / SHARE
+        (self.proxy_bytes.get() as u64) < self.limit
+            && (self.connection_bytes.get() as u64) < self.limit / CONNECTION_SHARE_DIVISOR
     }
 
     pub(crate) fn check_room(&self) -> Result<()> {
         if self.has_room() {
             return Ok(());
         }
-        let why = format!(
+        let reason = format!(
             "too many responses are not read yet: the proxy keeps {} bytes of them, and {} for one connection (grpcMaxPendingBytes)",
             self.limit,
-            self.limit / SHARE
+            self.limit / CONNECTION_SHARE_DIVISOR
         );
-        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, reason))
     }
 
-    /// As [`Responses::check_room`], for the first response of a call.
+    /// Like [`Responses::check_room`], but always allows a small response. Meant for the first response of a call.
     pub(crate) fn check_room_for(&self, len: usize) -> Result<()> {
-        if len <= SMALL {
+        if len <= SMALL_RESPONSE_BYTES {
             Ok(())
         } else {
             self.check_room()

@@ -1,4 +1,5 @@
-//! The protocol's result codes, and what a broker's refusal means in them.
+//! The status codes of RocketMQ's gRPC protocol, the proxy's error type `Refusal`, and the mapping from a broker's
+//! remoting errors to a status code and a retry policy.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
@@ -48,23 +49,24 @@ pub mod code {
     pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
 }
 
-/// A reason may quote the request, and is sent even to a client that has too many unread responses.
-const LONGEST_REASON: usize = 2048;
+/// Error texts are truncated to this length. They may quote the request, and are sent even to a client that is over its
+/// memory limit.
+const MAX_REASON_BYTES: usize = 2048;
 
-/// What a broker puts before the reason of its access control.
+/// The prefix of a broker's error text when its access control refuses a request.
 const ACL_REMARK: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// Whether the proxy may repeat a request that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// It would fail again.
+    /// The request would fail again.
     No,
-    /// It had no effect, and another broker may take it.
+    /// The request had no effect, and another broker may accept it.
     Elsewhere,
-    /// It had no effect, and the broker may have a new master soon.
+    /// The request had no effect, and may succeed soon, for example at a new master.
     Soon,
-    /// As `Soon`, but it may have had its effect.
-    Unsure,
+    /// Like `Soon`, but the request may already have taken effect.
+    OutcomeUnknown,
 }
 
 /// Why a call fails.
@@ -73,8 +75,8 @@ pub(crate) struct Refusal {
     pub(crate) code: i32,
     pub(crate) message: String,
     pub(crate) retry: Retry,
-    /// The code of the broker's answer.
-    pub(crate) remoting: Option<i32>,
+    /// The remoting result code, if a broker has sent this refusal.
+    pub(crate) broker_code: Option<i32>,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Refusal>;
@@ -85,7 +87,7 @@ impl Refusal {
             code,
             message: message.into(),
             retry: Retry::No,
-            remoting: None,
+            broker_code: None,
         }
     }
 
@@ -98,16 +100,16 @@ impl Refusal {
     }
 
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self.retry, Retry::Soon | Retry::Unsure)
+        matches!(self.retry, Retry::Soon | Retry::OutcomeUnknown)
     }
 
-    /// The message, as far as a client gets it.
+    /// The error text, truncated for the client.
     pub(crate) fn reason(&self) -> &str {
-        &self.message[..self.message.floor_char_boundary(LONGEST_REASON)]
+        &self.message[..self.message.floor_char_boundary(MAX_REASON_BYTES)]
     }
 
-    /// Whether a change of the topic may be the cause, and no fault of the broker.
-    pub(crate) fn is_about_route(&self) -> bool {
+    /// Whether the cause may be a stale route rather than a broker failure.
+    pub(crate) fn suggests_stale_route(&self) -> bool {
         matches!(self.code, code::TOPIC_NOT_FOUND | code::FORBIDDEN)
     }
 
@@ -122,10 +124,10 @@ impl Refusal {
 impl From<CallError> for Refusal {
     fn from(error: CallError) -> Self {
         let (code, retry) = match &error {
-            CallError::Timeout { .. } => (code::PROXY_TIMEOUT, Retry::Unsure),
+            CallError::Timeout { .. } => (code::PROXY_TIMEOUT, Retry::OutcomeUnknown),
             CallError::Send(SendError::TooLong { .. }) => (code::PAYLOAD_TOO_LARGE, Retry::No),
             CallError::Send(SendError::Closed { .. }) => {
-                (code::INTERNAL_SERVER_ERROR, Retry::Unsure)
+                (code::INTERNAL_SERVER_ERROR, Retry::OutcomeUnknown)
             }
             CallError::Send(_) | CallError::TooMany { .. } => {
                 (code::TOO_MANY_REQUESTS, Retry::Elsewhere)
@@ -139,8 +141,8 @@ impl From<CallError> for Refusal {
     }
 }
 
-/// A broker's answer, if it is a success.
-pub(crate) fn succeeded(answer: Command) -> Result<Command> {
+/// Returns a successful answer unchanged, and converts any other to a `Refusal`.
+pub(crate) fn check_answer(answer: Command) -> Result<Command> {
     let remark = answer.remark();
     let (code, retry) = match answer.code {
         response::SUCCESS => return Ok(answer),
@@ -194,7 +196,7 @@ pub(crate) fn succeeded(answer: Command) -> Result<Command> {
         code,
         message,
         retry,
-        remoting: Some(answer.code),
+        broker_code: Some(answer.code),
     })
 }
 

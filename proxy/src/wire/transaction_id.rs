@@ -1,8 +1,9 @@
-//! The id that a producer gets for a transaction.
+//! The transaction id that the proxy returns to a gRPC producer: `LOG_OFFSET:QUEUE_OFFSET:BROKER`.
 
 use std::fmt;
 
-/// Says where a half message is, so that any proxy can end its transaction at any time.
+/// The location of a half message (an uncommitted transactional message), so that any proxy can end its transaction
+/// without keeping state.
 pub(crate) struct TransactionId<'a> {
     pub(crate) log_offset: i64,
     pub(crate) queue_offset: i64,
