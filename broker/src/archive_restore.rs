@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_archive::Place;
+use minimq_archive::Storage;
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_store::{Store, StoreConfig, StoreRole, internal};
@@ -92,7 +92,7 @@ fn begin_empty_log(
 fn lone_master(
     config: Config<BrokerConfig>,
     environment: &Environment,
-    place: Place,
+    place: Storage,
 ) -> Result<Arc<Broker>, StartError> {
     let role_files = RoleFiles::open(&config.to_arc())
         .map_err(|error| StartError::Setting(error.to_string()))?;

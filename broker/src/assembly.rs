@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_archive::Place;
+use minimq_archive::Storage;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
@@ -54,7 +54,7 @@ pub(crate) struct Parts {
     pub(crate) role_files: RoleFiles,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) client: Client,
-    pub(crate) archive_place: Option<Place>,
+    pub(crate) archive_place: Option<Storage>,
 }
 
 /// The other programs that a broker asks. One that is not given is reached over the network.

@@ -1,6 +1,6 @@
 //! The archive's place, in a real S3 server.
 
-use minimq_archive::{Object, Place};
+use minimq_archive::{Object, Storage};
 use minimq_testkit::{alone, ports};
 
 use super::backup::s3_server;
@@ -24,7 +24,7 @@ async fn a_place_in_s3_takes_objects_in_parts_and_tells_missing_from_failing() {
     let folder = tempfile::tempdir().unwrap();
     let mut server = s3_server(folder.path(), port);
 
-    let whole = Place::open("s3://backups/Köln~1/").unwrap();
+    let whole = Storage::open("s3://backups/Köln~1/").unwrap();
     let place = whole.within("b");
     whole.put("b2/other", "0".into()).await.unwrap();
     assert_eq!(place.get("marker").await.unwrap(), None);
@@ -51,7 +51,7 @@ async fn a_place_in_s3_takes_objects_in_parts_and_tells_missing_from_failing() {
     place.delete(name).await.unwrap();
     assert_eq!(place.list("").await.unwrap(), []);
 
-    let error = Place::open("s3://missing")
+    let error = Storage::open("s3://missing")
         .unwrap()
         .get("marker")
         .await

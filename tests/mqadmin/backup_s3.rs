@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::{Arc, mpsc};
 
-use minimq_archive::{Place, Reader, Segment, Topic};
+use minimq_archive::{Reader, Segment, Storage, Topic};
 use minimq_testkit::alone;
 use parking_lot::Mutex;
 
@@ -439,7 +439,7 @@ async fn an_archive_deletes_single_objects_and_waits_for_aws_timeout() {
     ]) {
         return;
     }
-    let place = Place::open("s3://bucket/a").unwrap();
+    let place = Storage::open("s3://bucket/a").unwrap();
     place.put("one", "1".into()).await.unwrap();
     place.delete("one").await.unwrap();
     assert_eq!(place.list("").await.unwrap(), []);

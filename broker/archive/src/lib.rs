@@ -3,27 +3,27 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `place` | objects by name: in a folder, in S3, or simulated. Backups use it too |
+//! | `storage` | named objects in a folder, in S3, or simulated in memory. Backups use it too |
 //! | `segment` | writes, parses and verifies a segment; `scan` reads all of them without a list |
-//! | `note` | what the segments do not say of a topic: its settings, floors and losses |
+//! | `manifest` | a topic's metadata object: its settings, low watermarks and lost offsets |
 //! | `read` | finds messages in a list of segments, with caches and read-ahead |
 //!
-//! Errors name the object and the remedy. Damage has the kind `InvalidData`, and a missing segment `NotFound`.
+//! Errors name the object and the remedy. Corruption has the kind `InvalidData`, and a missing segment `NotFound`.
 
 #![forbid(unsafe_code)]
 
-mod note;
-mod place;
+mod manifest;
 mod read;
 mod segment;
+mod storage;
 
-pub use note::{Floor, Losses, Note, QueueRange};
-pub use place::{
-    Condition, Found, Location, MISSING_BUCKET, Object, Place, Purpose, Simulated, Stored, Upload,
-    folder,
-};
+pub use manifest::{Losses, LowWatermark, QueueRange, TopicManifest};
 pub use read::{Figures, Gap, KeyQuery, Reader, SpillSpace, Topic, is_loss};
 pub use segment::scan;
 pub use segment::{
     Block, Description, Entry, Segment, SegmentWriter, copy_beginning, describe, verify,
+};
+pub use storage::{
+    Condition, Location, MISSING_BUCKET, Object, ObjectLookup, Purpose, Simulated, Storage,
+    StoredObject, Upload, folder,
 };

@@ -8,7 +8,7 @@ mod scanning;
 use std::ops::Range;
 
 use bytes::Bytes;
-use minimq_archive::{Place, Reader, Segment, SegmentWriter, Simulated, Topic};
+use minimq_archive::{Reader, Segment, SegmentWriter, Simulated, Storage, Topic};
 use minimq_protocol::message::RecordFields;
 
 const TOPIC: &str = "%DLQ%G";
@@ -118,8 +118,8 @@ impl Scene {
             .replace(&self.segments[segment].name(TOPIC), bytes.map(Bytes::from));
     }
 
-    fn place(&self) -> Place {
-        Place::simulated(&self.objects)
+    fn place(&self) -> Storage {
+        Storage::simulated(&self.objects)
     }
 
     fn reader(&self) -> Reader {

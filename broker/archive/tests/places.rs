@@ -4,9 +4,9 @@ use std::os::unix::fs::symlink;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use minimq_archive::{Condition, Place, Simulated, is_loss};
+use minimq_archive::{Condition, Simulated, Storage, is_loss};
 
-async fn names(place: &Place, folder: &str) -> Vec<String> {
+async fn names(place: &Storage, folder: &str) -> Vec<String> {
     let objects = place.list(folder).await.unwrap();
     objects.into_iter().map(|object| object.name).collect()
 }
@@ -16,8 +16,8 @@ async fn objects_appear_whole_and_stay_within_their_place() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("archive");
     for whole in [
-        Place::simulated(&Simulated::default()),
-        Place::open(root.to_str().unwrap()).unwrap(),
+        Storage::simulated(&Simulated::default()),
+        Storage::open(root.to_str().unwrap()).unwrap(),
     ] {
         let place = whole.within("b");
         assert_eq!(place.get("marker").await.unwrap(), None);
@@ -56,7 +56,7 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("archive");
     let away = folder.path().join("away");
-    let whole = Place::open(root.to_str().unwrap()).unwrap();
+    let whole = Storage::open(root.to_str().unwrap()).unwrap();
     let set = whole.within("cluster").within("set");
     let set_folder = root.join("cluster/set");
     for (place, moved) in [(&set, &set_folder), (&set, &root), (&whole, &root)] {
@@ -82,7 +82,7 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
 #[tokio::test]
 async fn an_upload_cannot_be_finished_after_a_failed_part() {
     let objects = Simulated::default();
-    let mut upload = Place::simulated(&objects).upload("long");
+    let mut upload = Storage::simulated(&objects).upload("long");
     let part = Bytes::from(vec![0; 9 << 20]);
     upload.write(part.clone()).await.unwrap();
     objects.set(Condition::Failing);
@@ -95,7 +95,7 @@ async fn an_upload_cannot_be_finished_after_a_failed_part() {
 #[test]
 fn a_wrong_location_is_refused() {
     for given in ["", "ftp://archive", "s3://", "s3://bucket/a/../b"] {
-        assert!(Place::open(given).is_err(), "{given}");
+        assert!(Storage::open(given).is_err(), "{given}");
     }
 }
 
@@ -110,11 +110,11 @@ fn a_mistyped_url_is_no_folder() {
         "arn:aws:s3:::b",
         "b.s3.amazonaws.com/a",
     ] {
-        let error = Place::open(given).unwrap_err().to_string();
+        let error = Storage::open(given).unwrap_err().to_string();
         assert!(error.contains(&format!("write ./{given}")), "{error}");
     }
     for given in ["./s3:/b", "s3/b", "backup-12:00"] {
-        Place::open(given).unwrap();
+        Storage::open(given).unwrap();
     }
 }
 
@@ -122,7 +122,7 @@ fn a_mistyped_url_is_no_folder() {
 async fn a_listing_follows_links_and_fails_at_a_broken_one() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name| folder.path().join(name);
-    let place = Place::open(path("archive").to_str().unwrap()).unwrap();
+    let place = Storage::open(path("archive").to_str().unwrap()).unwrap();
     place.create().await.unwrap();
     place.put("T/one", "1".into()).await.unwrap();
     let before = place.list("").await.unwrap();
@@ -149,7 +149,7 @@ async fn the_pages_of_a_long_listing_have_each_object_once() {
             std::fs::hard_link(topic.join("0"), topic.join(number.to_string())).unwrap();
         }
     }
-    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    let place = Storage::open(folder.path().to_str().unwrap()).unwrap();
     let paged: Vec<_> = place.objects().try_collect().await.unwrap();
     assert!(paged.len() == 6300 && paged == place.list("").await.unwrap());
 }

@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use minimq_archive::scan::{Fault, Summary, TopicFolder, Visitor, scan};
-use minimq_archive::{Condition, Note};
+use minimq_archive::{Condition, TopicManifest};
 use minimq_protocol::message::RecordRef;
 
 use super::{SPACING, Scene, TOPIC, record};
@@ -148,11 +148,15 @@ async fn a_scan_ends_when_the_place_no_longer_answers() {
 #[tokio::test]
 async fn the_note_hides_purged_messages_and_shows_losses_at_both_ends() {
     let scene = Scene::new(1, 10).with_segments(4, 2);
-    let mut note = Note::default();
+    let mut note = TopicManifest::default();
     note.queues.insert(0, 0..8);
     note.purged.below = 3 * SPACING;
-    note.floor.firsts.insert(0, 3);
-    let put_note = |text: String| scene.objects.replace(&Note::name(TOPIC), Some(text.into()));
+    note.low_watermark.first_offsets.insert(0, 3);
+    let put_note = |text: String| {
+        scene
+            .objects
+            .replace(&TopicManifest::name(TOPIC), Some(text.into()))
+    };
     put_note("damaged".to_owned());
     assert_eq!(count(&scene).await.unreadable, 1);
     put_note(note.encode().unwrap());

@@ -74,7 +74,7 @@ impl ArchiveReads {
     async fn is_uncounted_gap(&self, name: &str, at: Hole) -> io::Result<bool> {
         let entry = self.archived.look(name, Clone::clone).unwrap_or_default();
         let offsets = self.offsets(name, at.queue_id);
-        let offset = entry.losses.skip(at.queue_id, at.offset);
+        let offset = entry.losses.skip_lost(at.queue_id, at.offset);
         let goes_on_in_log = offset >= offsets.end && (entry.hours == 0 || offset > at.offset);
         if goes_on_in_log || offsets.is_empty() || at.offset < offsets.start {
             return Ok(false);
@@ -114,7 +114,7 @@ impl ArchiveReads {
                 let block = reader.block_from(topic, at.queue_id, at.offset).await?;
                 let next = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
                 Ok(next.map_or(entry.skipped_to == 0, |next| {
-                    entry.losses.count_others(at.queue_id, at.offset..next)
+                    entry.losses.count_not_lost(at.queue_id, at.offset..next)
                         > entry.unlocated_losses()
                 }))
             }

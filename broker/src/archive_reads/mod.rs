@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_archive::{Block, Entry, Figures, Place, Reader, Segment, SpillSpace, Topic};
+use minimq_archive::{Block, Entry, Figures, Reader, Segment, SpillSpace, Storage, Topic};
 use minimq_store::internal::{Archive, ArchivedRecord, room};
 use minimq_store::{Blocking, GetRequest, ReadError, Store, StoreError};
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ pub(crate) struct ArchiveReads {
 
 impl ArchiveReads {
     pub(crate) fn new(
-        place: Option<Place>,
+        place: Option<Storage>,
         config: &BrokerConfig,
         store: Weak<Store>,
         tables: &Tables,

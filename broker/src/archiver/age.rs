@@ -7,7 +7,7 @@ use minimq_archive::Segment;
 
 use crate::base::Refusal;
 use crate::retention::{count_below, log_expiry};
-use crate::state::{Change, Floor};
+use crate::state::{Change, LowWatermark};
 
 use super::{Archiver, HOUR_MS};
 
@@ -59,10 +59,10 @@ impl Archiver {
         let Some(last) = self.last_expired(topic) else {
             return Ok(());
         };
-        let floor = Floor {
+        let floor = LowWatermark {
             below: last.to,
             before_ms: last.last_ms,
-            firsts: self.offsets_after(topic, &last).await?,
+            first_offsets: self.offsets_after(topic, &last).await?,
         };
         let topic = topic.to_owned();
         self.blocking(move |archiver| {

@@ -9,7 +9,7 @@ use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::{Refusal, runs_after};
-use crate::state::{ArchiveEdit, ArchivedTopic, Floor};
+use crate::state::{ArchiveEdit, ArchivedTopic, LowWatermark};
 
 use super::deletion::Deletions;
 use super::note::OpenNote;
@@ -122,7 +122,7 @@ impl Archiver {
         let mut writer = self.log.writer()?;
         for topic in self.without_purge_floor() {
             let mut floor = self.log.tables().floors.get(&topic).unwrap_or_default();
-            floor.below = floor.below.max(Floor::LOWEST);
+            floor.below = floor.below.max(LowWatermark::LOWEST);
             write_edits(&mut writer, &topic, [ArchiveEdit::Purged(floor)])?;
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::{Description, Losses, Note, QueueRange, Segment};
+use minimq_archive::{Description, Losses, QueueRange, Segment, TopicManifest};
 use minimq_store::internal::{Archive, Seam};
 
 use crate::archive_reads::Hole;
@@ -37,7 +37,7 @@ pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRang
     let others = found
         .queues
         .iter()
-        .map(|(id, offsets)| losses.count_others(*id, offsets.clone()));
+        .map(|(id, offsets)| losses.count_not_lost(*id, offsets.clone()));
     if others.sum::<i64>() >= found.messages as i64 {
         return Vec::new();
     }
@@ -78,7 +78,7 @@ impl Archiver {
     pub(super) async fn find_unknown_starts(
         self: &Arc<Self>,
         topic: &str,
-        note: &Note,
+        note: &TopicManifest,
     ) -> Result<(), Refusal> {
         let is_unknown = |offsets: &Range<i64>| offsets.start == ArchivedTopic::UNKNOWN_START;
         let mut starts = Vec::new();
@@ -110,12 +110,15 @@ impl Archiver {
     }
 
     /// A queue that the note lacks had nothing archived, unless the note is too old to know.
-    fn noted_start(&self, topic: &str, queue_id: i32, note: &Note) -> i64 {
-        let floor = note.floor.first(queue_id);
+    fn noted_start(&self, topic: &str, queue_id: i32, note: &TopicManifest) -> i64 {
+        let floor = note.low_watermark.first_offset(queue_id);
         if let Some(offsets) = note.queues.get(&queue_id) {
             return offsets.start.max(floor);
         }
-        let noted_end = note.outer.last().map_or(note.floor.below, |last| last.to);
+        let noted_end = note
+            .boundary_segments
+            .last()
+            .map_or(note.low_watermark.below, |last| last.to);
         let log_start = self.store.log().min_offset().get();
         let Some(queue) = self.store.queues().get(topic, queue_id) else {
             return floor;
@@ -231,7 +234,7 @@ impl Archiver {
                 .look(topic, |entry| {
                     entry
                         .losses
-                        .count_others(absent.queue_id, absent.offsets.clone())
+                        .count_not_lost(absent.queue_id, absent.offsets.clone())
                 })
                 .unwrap_or(0);
             match self

@@ -42,7 +42,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::{Place, Segment, is_loss};
+use minimq_archive::{Segment, Storage, is_loss};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::refusal::RefusalKind;
@@ -80,7 +80,7 @@ pub(crate) struct Archiver {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) archived: Arc<Archived>,
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<Storage>,
     pub(crate) stopping: CancellationToken,
     /// Held while objects and list are changed, so that nobody takes a running upload for an orphan.
     pub(crate) turn: tokio::sync::Mutex<()>,
@@ -117,10 +117,10 @@ pub(crate) struct Findings {
 pub(crate) fn open_place(
     config: &BrokerConfig,
     environment: &Environment,
-) -> Result<Option<Place>, StartError> {
+) -> Result<Option<Storage>, StartError> {
     let whole = match (&environment.archive, config.archive.given_location()) {
         (Some(place), _) => place.clone(),
-        (None, Some(location)) => Place::open(location)
+        (None, Some(location)) => Storage::open(location)
             .map_err(|error| StartError::Setting(format!("archiveLocation: {error}")))?,
         (None, None) => return Ok(None),
     };
@@ -145,7 +145,7 @@ fn folder_name(name: &str) -> String {
 }
 
 impl Archiver {
-    fn place(&self) -> Result<&Place, Refusal> {
+    fn place(&self) -> Result<&Storage, Refusal> {
         self.place.as_ref().ok_or_else(|| {
             Refusal::error("this broker has no archive: set archiveLocation to a folder or to s3://BUCKET/PATH, and restart it")
         })

@@ -1,10 +1,10 @@
-//! The master keeps each topic's [`Note`] up to date.
+//! The master keeps each topic's [`TopicManifest`] up to date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::Note;
+use minimq_archive::TopicManifest;
 use minimq_protocol::body::DataVersion;
 use tokio::time::Instant;
 
@@ -18,9 +18,9 @@ use super::{Archiver, SHORT_CALL};
 pub(crate) struct Notes(pub(super) BTreeMap<String, OpenNote>);
 
 pub(super) struct OpenNote {
-    pub(super) note: Note,
+    pub(super) note: TopicManifest,
     /// What the archive has; `None` after a failed write.
-    stored: Option<Note>,
+    stored: Option<TopicManifest>,
     /// Up to when `note.expired` is counted.
     pub(super) counted_at: Instant,
     /// The tables that `stored` reflects.
@@ -107,9 +107,9 @@ impl Archiver {
         let open = match notes.0.remove(topic) {
             Some(open) => open,
             None => {
-                let name = Note::name(topic);
+                let name = TopicManifest::name(topic);
                 let bytes = self.call(SHORT_CALL, self.place()?.get(&name)).await?;
-                let stored = bytes.and_then(|bytes| Note::parse(&bytes));
+                let stored = bytes.and_then(|bytes| TopicManifest::parse(&bytes));
                 OpenNote {
                     note: stored.clone().unwrap_or_default(),
                     stored,
@@ -134,7 +134,7 @@ impl Archiver {
         if open.stored.as_ref() != Some(&open.note) {
             self.check_owner().await?;
             let text = open.note.encode().expect("a string takes any text");
-            let name = Note::name(topic);
+            let name = TopicManifest::name(topic);
             open.stored = None;
             self.call(SHORT_CALL, self.place()?.put(&name, text.into()))
                 .await?;
@@ -146,12 +146,12 @@ impl Archiver {
         Ok(())
     }
 
-    pub(super) fn update_note(&self, topic: &str, note: &mut Note) {
+    pub(super) fn update_note(&self, topic: &str, note: &mut TopicManifest) {
         let tables = self.log.tables();
-        note.floor = tables.floors.get(topic).unwrap_or_default();
+        note.low_watermark = tables.floors.get(topic).unwrap_or_default();
         note.settings = tables.topics.entry(topic);
         let entry = self.entry(topic);
-        note.purged = entry.purged.unwrap_or_else(|| note.floor.clone());
+        note.purged = entry.purged.unwrap_or_else(|| note.low_watermark.clone());
         let first_listed = entry
             .segments
             .first()
@@ -163,13 +163,13 @@ impl Archiver {
         // The note may come from a former owner, whose log went further.
         note.gone_below = gone.max(note.purged.below).min(first_listed);
         let live = self.reads.live(topic, &entry.segments).segments;
-        note.outer = live
+        note.boundary_segments = live
             .first()
             .into_iter()
             .chain(live.last())
             .copied()
             .collect();
-        note.outer.dedup();
+        note.boundary_segments.dedup();
         note.queues = entry.queues;
         note.hours = entry.hours;
         note.skipped_to = entry.skipped_to;
@@ -182,15 +182,15 @@ impl Archiver {
 mod tests {
     use super::*;
     use crate::selector::registered::RegisteredFilters;
-    use crate::state::{ArchiveEdit, Change, Floor};
+    use crate::state::{ArchiveEdit, Change, LowWatermark};
 
     #[test]
     fn only_a_change_of_what_it_holds_outdates_a_note() {
         let tables = Tables::empty(RegisteredFilters::unsaved().into());
         let outdates = |change| {
             let open = OpenNote {
-                note: Note::default(),
-                stored: Some(Note::default()),
+                note: TopicManifest::default(),
+                stored: Some(TopicManifest::default()),
                 counted_at: Instant::now(),
                 saved_for: Some(Revisions::of(&tables)),
             };
@@ -206,7 +206,10 @@ mod tests {
         assert!(outdates(Change::TopicsVersion(
             tables.topics.version().next(1)
         )));
-        assert!(outdates(Change::FloorLowered(topic(), Floor::default())));
+        assert!(outdates(Change::FloorLowered(
+            topic(),
+            LowWatermark::default()
+        )));
         assert!(outdates(Change::Archive {
             topic: topic(),
             edit: ArchiveEdit::Hours(1)

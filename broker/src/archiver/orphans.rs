@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use minimq_archive::{Block, Description, Note, Object, Reader, Segment, Topic};
+use minimq_archive::{Block, Description, Object, Reader, Segment, Topic, TopicManifest};
 use minimq_protocol::body::{ArchiveObject, ArchiveOrphans};
 
 use crate::base::Refusal;
@@ -19,7 +19,7 @@ use super::{Archiver, CHECK_CACHE_BYTES, LONG_CALL, SHORT_CALL};
 const MOST_LISTED: usize = 10_000;
 
 fn is_marker_or_note(name: &str) -> bool {
-    name == MARKER || Note::topic_of(name).is_some() && !name.contains('/')
+    name == MARKER || TopicManifest::topic_of(name).is_some() && !name.contains('/')
 }
 
 /// Whether this is what a crash leaves of a write to a folder.

@@ -8,7 +8,7 @@ use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor, own_hours};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, own_hours};
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL, write_edits};
 
@@ -50,12 +50,12 @@ impl Archiver {
                 .saturating_sub(recovery.hours.saturating_mul(HOUR_MS));
             let lowered = self.lowest_floor(topic, &entry, &floor, since_ms).await?;
             let lowest = self.lowest_floor(topic, &entry, &floor, 0).await?;
-            recovery.hours_for_all =
-                (lowest.firsts != lowered.firsts).then(|| self.hours_to_keep(oldest.first_ms));
+            recovery.hours_for_all = (lowest.first_offsets != lowered.first_offsets)
+                .then(|| self.hours_to_keep(oldest.first_ms));
             recovery.messages = lowered
-                .firsts
+                .first_offsets
                 .iter()
-                .map(|(id, first)| floor.first(*id) - first)
+                .map(|(id, first)| floor.first_offset(*id) - first)
                 .sum();
             if recovery.messages > 0 {
                 // If they expire again, they get a whole grace period.
@@ -86,9 +86,9 @@ impl Archiver {
         &self,
         name: &str,
         entry: &ArchivedTopic,
-        present: &Floor,
+        present: &LowWatermark,
         since_ms: i64,
-    ) -> Result<Floor, Refusal> {
+    ) -> Result<LowWatermark, Refusal> {
         let purged = entry.purged.as_ref().unwrap_or(present);
         let reader = Reader::new(self.place()?.clone(), CHECK_CACHE_BYTES);
         let candidates = entry
@@ -107,7 +107,7 @@ impl Archiver {
                 name,
                 segments: std::slice::from_ref(segment),
             };
-            for (id, first) in &mut floor.firsts {
+            for (id, first) in &mut floor.first_offsets {
                 let since = self
                     .call(SHORT_CALL, reader.first_since(topic, *id, since_ms))
                     .await?;
@@ -115,7 +115,7 @@ impl Archiver {
                 *first = since
                     .unwrap_or(0)
                     .max(start)
-                    .max(purged.first(*id))
+                    .max(purged.first_offset(*id))
                     .min(*first);
             }
             break;
@@ -127,8 +127,8 @@ impl Archiver {
         &self,
         topic: &str,
         planned: &ArchivedTopic,
-        from: &Floor,
-        to: &Floor,
+        from: &LowWatermark,
+        to: &LowWatermark,
     ) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.entry(topic).purged != planned.purged

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use minimq_archive::{Description, Note, Object, QueueRange, Segment};
+use minimq_archive::{Description, Object, QueueRange, Segment, TopicManifest};
 use minimq_protocol::name::validate_topic;
 use minimq_store::PhysicalOffset;
 use minimq_store::internal::{QueueCursor, is_topic_deleted};
@@ -45,7 +45,7 @@ impl Archiver {
         }
         let noted = objects
             .iter()
-            .filter_map(|object| Note::topic_of(&object.name));
+            .filter_map(|object| TopicManifest::topic_of(&object.name));
         let noted = noted
             .filter(|topic| validate_topic(topic).is_ok())
             .map(str::to_owned);

@@ -77,7 +77,7 @@ impl Archiver {
         let floors = &self.log.tables().floors;
         let counts = entry.queues.iter().map(|(&id, offsets)| {
             let first = offsets.start.max(floors.first(topic, id));
-            entry.losses.count_others(id, first..offsets.end)
+            entry.losses.count_not_lost(id, first..offsets.end)
         });
         let mut status = TopicRetention::default();
         status.topic = topic.to_owned();

@@ -10,7 +10,7 @@ use minimq_store::PhysicalOffset;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark};
 
 use super::backlog::Backlog;
 use super::build::Built;
@@ -163,7 +163,7 @@ impl Archiver {
     }
 
     /// While a topic was not archived, its messages went with the log. Behind expired segments, their offsets would look like a hole.
-    fn floor_after_pause(&self, topic: &str, built: &Built) -> Option<Floor> {
+    fn floor_after_pause(&self, topic: &str, built: &Built) -> Option<LowWatermark> {
         let floor = self.log.tables().floors.get(topic)?;
         let entry = self.entry(topic);
         let mut firsts = BTreeMap::from_iter(
@@ -173,14 +173,17 @@ impl Archiver {
                 .map(|(id, offsets)| (*id, offsets.start)),
         );
         firsts.retain(|id, start| {
-            let first = floor.first(*id);
+            let first = floor.first_offset(*id);
             entry
                 .queues
                 .get(id)
                 .is_some_and(|listed| listed.end <= first)
-                && entry.losses.skip(*id, first) < *start
+                && entry.losses.skip_lost(*id, first) < *start
         });
-        (!firsts.is_empty()).then_some(Floor { firsts, ..floor })
+        (!firsts.is_empty()).then_some(LowWatermark {
+            first_offsets: firsts,
+            ..floor
+        })
     }
 
     /// If this fails, the object stays as an orphan.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::Place;
+use minimq_archive::Storage;
 use minimq_common::clock::Clock;
 use minimq_protocol::internal::health::ProblemList;
 use minimq_store::StoreClock;
@@ -19,7 +19,7 @@ pub struct Environment {
     /// The disk of log, queues and index. The tables in `config/` are always on the machine's disk.
     pub disk: Arc<dyn Disk>,
     /// An archive in place of `archiveLocation`.
-    pub archive: Option<Place>,
+    pub archive: Option<Storage>,
     /// The waits that no configuration key sets.
     pub timings: Timings,
     /// What keeps the node in which the broker runs from being ready.

@@ -31,7 +31,7 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
                 .cloned()
                 .unwrap_or(ArchivedTopic::UNKNOWN_START..0);
             let first_unlisted = listed.end.max(tables.floors.first(&topic, id));
-            if entry.losses.skip(id, first_unlisted) < queue.min_offset() {
+            if entry.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
                 unlisted.push((id, listed.start..queue.min_offset()));
             }
         }

@@ -9,7 +9,7 @@ use minimq_store::backup::RESTORED;
 
 use crate::base::{Refusal, in_thread};
 use crate::log::Log;
-use crate::state::{Ages, Change, Floor, Tenure, own_hours};
+use crate::state::{Ages, Change, LowWatermark, Tenure, own_hours};
 
 use super::{Retention, count_below};
 
@@ -221,7 +221,7 @@ impl Retention {
         writer.write(
             topics
                 .into_iter()
-                .map(|topic| Change::Floor(topic, Floor::default())),
+                .map(|topic| Change::Floor(topic, LowWatermark::default())),
         )
     }
 }

@@ -19,7 +19,7 @@ use crate::base::{Mutex, Refusal};
 use crate::consume::positions::Positions;
 use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
-use crate::state::{Change, Corrections, Floor, Floors, TopicTable};
+use crate::state::{Change, Corrections, Floors, LowWatermark, TopicTable};
 
 pub(crate) use expiry::{Tier, log_expiry};
 
@@ -71,7 +71,8 @@ impl Retention {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
         // The queue offsets of a topic that was deleted during the search would hide messages of its successor.
-        if floor.firsts.is_empty() || self.store.is_deleted(topic, PhysicalOffset(begun_at)) {
+        if floor.first_offsets.is_empty() || self.store.is_deleted(topic, PhysicalOffset(begun_at))
+        {
             return Ok((durability.until(writer.end()), 0));
         }
         let count = count_below(&self.store, topic, &floor);
@@ -81,13 +82,13 @@ impl Retention {
     }
 
     /// The floor above all messages, also those that consumers cannot see yet, or that only a slave still has.
-    fn floor_at_end(&self, topic: &str) -> Floor {
+    fn floor_at_end(&self, topic: &str) -> LowWatermark {
         let (mut firsts, end) = internal::next_offsets_at_end(&self.store, topic);
         firsts.retain(|(id, next)| *next > self.floors.first(topic, *id));
-        Floor {
+        LowWatermark {
             below: end.get(),
             before_ms: self.clock.now_ms(),
-            firsts: firsts.into_iter().collect(),
+            first_offsets: firsts.into_iter().collect(),
         }
     }
 
@@ -97,8 +98,8 @@ impl Retention {
 }
 
 /// How many messages a topic loses if it is raised to this floor.
-pub(crate) fn count_below(store: &Store, topic: &str, floor: &Floor) -> i64 {
+pub(crate) fn count_below(store: &Store, topic: &str, floor: &LowWatermark) -> i64 {
     let removed =
         |(&id, first): (&i32, &i64)| (first - store.reader().min_offset(topic, id).get()).max(0);
-    floor.firsts.iter().map(removed).sum()
+    floor.first_offsets.iter().map(removed).sum()
 }

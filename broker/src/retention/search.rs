@@ -7,7 +7,7 @@ use minimq_protocol::MessageView;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
 
 use crate::base::Refusal;
-use crate::state::{Corrections, Floor};
+use crate::state::{Corrections, LowWatermark};
 
 use super::Retention;
 
@@ -21,7 +21,7 @@ impl Retention {
         topic: &str,
         time_ms: i64,
         corrections: &Corrections,
-    ) -> Result<Floor, Refusal> {
+    ) -> Result<LowWatermark, Refusal> {
         let is_old_at =
             |at: i64, stored_ms| corrections.corrected_ms(at..at + 1, stored_ms) < time_ms;
         let is_old =
@@ -32,7 +32,7 @@ impl Retention {
             .first()
             .is_some_and(|first| first.first_ms >= time_ms)
         {
-            return Ok(Floor::default());
+            return Ok(LowWatermark::default());
         }
         // Read first, so that the queues have every message below it.
         let dispatched = self.store.dispatcher().position();
@@ -78,10 +78,10 @@ impl Retention {
                 firsts.insert(id, first);
             }
         }
-        Ok(Floor {
+        Ok(LowWatermark {
             below,
             before_ms: time_ms.min(self.clock.now_ms()),
-            firsts,
+            first_offsets: firsts,
         })
     }
 

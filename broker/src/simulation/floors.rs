@@ -36,7 +36,7 @@ impl FloorAudit {
                 Change::TopicDeleted(_, topic) => self.kept.retain(|kept| kept.topic != *topic),
                 Change::Floor(topic, floor) => {
                     for kept in self.kept.iter().filter(|kept| kept.topic == *topic) {
-                        let first = floor.firsts.get(&kept.queue_id);
+                        let first = floor.first_offsets.get(&kept.queue_id);
                         let agrees = first
                             .is_none_or(|first| (kept.offset < *first) == (kept.at < floor.below));
                         assert!(

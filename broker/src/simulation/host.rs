@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::FutureExt;
-use minimq_archive::Place;
+use minimq_archive::Storage;
 use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::config::{Config, Sources};
 use minimq_protocol::delay_level::DelayLevels;
@@ -239,7 +239,7 @@ impl Host {
         Environment {
             clock: self.clock.clone(),
             disk: Arc::new(self.disk.clone()),
-            archive: Some(Place::simulated(&self.archive.get().objects)),
+            archive: Some(Storage::simulated(&self.archive.get().objects)),
             ..Environment::default()
         }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use minimq_archive::{QueueRange, Segment};
 
 use super::change::{Change, In, Out};
-use super::floors::Floor;
+use super::floors::LowWatermark;
 
 /// Which archive the list describes. Only a broker set whose id is in the archive's marker may write there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(crate) enum ArchiveEdit {
     /// The archive has them again.
     Regained(QueueRange),
     /// Messages below this floor never come back.
-    Purged(Floor),
+    Purged(LowWatermark),
     /// A restore has dropped the topic's messages in this part of the log from the queues, because the archive has them and later ones.
     Restored(Range<i64>),
 }

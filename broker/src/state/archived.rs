@@ -13,7 +13,7 @@ use crate::config::BrokerConfig;
 
 use super::archive_change::{ArchiveEdit, Owner};
 use super::change::Change;
-use super::floors::Floor;
+use super::floors::LowWatermark;
 use super::own_hours;
 
 /// What the archive has of one topic.
@@ -35,7 +35,7 @@ pub(crate) struct ArchivedTopic {
     /// Segments whose objects are to be deleted, by their marks. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
     /// The part of the topic's floor that cannot be taken back. `None`: all of it, as `f8771ab` does not tell purges from expiry.
-    pub(crate) purged: Option<Floor>,
+    pub(crate) purged: Option<LowWatermark>,
     /// See [`ArchiveEdit::Restored`].
     pub(crate) restored: Option<Range<i64>>,
 }
@@ -67,7 +67,11 @@ impl ArchivedTopic {
 
     /// The edit after a purge, which has left the topic at `floor`. A purge of expired messages only, those before `before_ms`, takes
     /// whole segments.
-    pub(crate) fn purge(&self, mut floor: Floor, before_ms: Option<i64>) -> Option<ArchiveEdit> {
+    pub(crate) fn purge(
+        &self,
+        mut floor: LowWatermark,
+        before_ms: Option<i64>,
+    ) -> Option<ArchiveEdit> {
         self.purged.as_ref()?;
         if let Some(before_ms) = before_ms {
             let last = self
@@ -76,10 +80,10 @@ impl ArchivedTopic {
                 .take_while(|segment| segment.first_ms < before_ms)
                 .last()?;
             if last.to < floor.below {
-                floor = Floor {
+                floor = LowWatermark {
                     below: last.to,
                     before_ms,
-                    ..Floor::default()
+                    ..LowWatermark::default()
                 };
             }
         }

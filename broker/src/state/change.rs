@@ -15,7 +15,7 @@ use super::disguised::{disguise, reveal};
 use super::dropped_topics::DroppedTopic;
 use super::expiry_terms::ExpiryEdit;
 use super::finished_timers::BLOCK;
-use super::floors::Floor;
+use super::floors::LowWatermark;
 use super::in_flight_queue::{Run, Step};
 use super::late_starts::LateStart;
 
@@ -27,10 +27,10 @@ pub(crate) enum Change {
     /// A topic is deleted, with the offsets of all groups and the messages before this record.
     TopicDeleted(DataVersion, String),
     /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
-    Floor(String, Floor),
+    Floor(String, LowWatermark),
     Expiry(ExpiryEdit),
     /// Expired messages come back: a topic's floor, and those of the named queues, are set to these values.
-    FloorLowered(String, Floor),
+    FloorLowered(String, LowWatermark),
     /// The archive's list changes for one topic.
     Archive {
         topic: String,
@@ -397,9 +397,9 @@ impl Out<'_> {
         })
     }
 
-    pub(super) fn floor(&mut self, topic: &str, floor: &Floor) -> &mut Self {
+    pub(super) fn floor(&mut self, topic: &str, floor: &LowWatermark) -> &mut Self {
         self.text(topic).number(floor.below).number(floor.before_ms);
-        self.list(floor.firsts.iter(), |out, (id, first)| {
+        self.list(floor.first_offsets.iter(), |out, (id, first)| {
             out.number((*id).into()).number(*first)
         })
     }
@@ -482,11 +482,11 @@ impl<'b> In<'_, 'b> {
         }
     }
 
-    fn floor(&mut self) -> Option<Floor> {
-        Some(Floor {
+    fn floor(&mut self) -> Option<LowWatermark> {
+        Some(LowWatermark {
             below: self.number()?,
             before_ms: self.number()?,
-            firsts: self.list(|read| read.small().zip(read.number()))?,
+            first_offsets: self.list(|read| read.small().zip(read.number()))?,
         })
     }
 

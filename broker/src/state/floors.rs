@@ -1,6 +1,6 @@
 //! The floors of topics. A topic's messages below its floor are gone for every reader, because they have expired or were purged.
 
-pub(crate) use minimq_archive::Floor;
+pub(crate) use minimq_archive::LowWatermark;
 
 use crate::base::{HashMap, RwLock, rank};
 
@@ -8,7 +8,7 @@ use super::change::Change;
 
 impl Change {
     /// The changes that raise a topic to a floor, each with at most `most` queues.
-    pub(crate) fn raising(floor: &Floor, topic: &str, most: usize) -> Vec<Self> {
+    pub(crate) fn raising(floor: &LowWatermark, topic: &str, most: usize) -> Vec<Self> {
         let parts = floor.split(most).into_iter();
         parts
             .map(|part| Self::Floor(topic.to_owned(), part))
@@ -22,12 +22,12 @@ pub(crate) struct Floors(RwLock<Content, { rank::QUEUE_START }>);
 
 #[derive(Debug, Default)]
 struct Content {
-    topics: HashMap<String, Floor>,
+    topics: HashMap<String, LowWatermark>,
     revision: u64,
 }
 
 impl Content {
-    fn topics_mut(&mut self) -> &mut HashMap<String, Floor> {
+    fn topics_mut(&mut self) -> &mut HashMap<String, LowWatermark> {
         self.revision += 1;
         &mut self.topics
     }
@@ -52,10 +52,10 @@ impl Floors {
     pub(crate) fn first(&self, topic: &str, queue_id: i32) -> i64 {
         let all = self.0.read();
         let floor = all.topics.get(topic);
-        floor.map_or(0, |floor| floor.first(queue_id))
+        floor.map_or(0, |floor| floor.first_offset(queue_id))
     }
 
-    pub(crate) fn get(&self, topic: &str) -> Option<Floor> {
+    pub(crate) fn get(&self, topic: &str) -> Option<LowWatermark> {
         self.0.read().topics.get(topic).cloned()
     }
 
@@ -67,7 +67,7 @@ impl Floors {
     }
 
     /// See [`Change::Floor`].
-    pub(super) fn apply(&self, topic: String, floor: Floor) {
+    pub(super) fn apply(&self, topic: String, floor: LowWatermark) {
         let mut all = self.0.write();
         if floor.below == 0 {
             all.topics_mut().remove(&topic);
@@ -77,18 +77,18 @@ impl Floors {
     }
 
     /// See [`Change::FloorLowered`].
-    pub(super) fn lower(&self, topic: String, floor: Floor) {
+    pub(super) fn lower(&self, topic: String, floor: LowWatermark) {
         let mut all = self.0.write();
         let known = all.topics_mut().entry(topic).or_default();
         known.below = floor.below;
         known.before_ms = floor.before_ms;
-        known.firsts.extend(floor.firsts);
+        known.first_offsets.extend(floor.first_offsets);
     }
 
     /// The topic's queues begin at 0 again. Its log offset stays, or else a search by id or key would find purged messages again.
     pub(super) fn topic_deleted(&self, topic: &str) {
         if let Some(floor) = self.0.write().topics_mut().get_mut(topic) {
-            floor.firsts.clear();
+            floor.first_offsets.clear();
         }
     }
 

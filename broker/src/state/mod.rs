@@ -40,7 +40,7 @@ pub(crate) use dropped_topics::DroppedTopic;
 pub(crate) use ended::Ended;
 pub(crate) use expiry_terms::{ExpiryEdit, ExpiryTerms, LogTime};
 pub(crate) use finished_timers::{BLOCK, FinishedTimers};
-pub(crate) use floors::{Floor, Floors};
+pub(crate) use floors::{Floors, LowWatermark};
 pub(crate) use groups::{GroupTable, system_groups};
 pub(crate) use in_flight::step_changes;
 pub(crate) use in_flight_queue::{Claim, Queue, Run, Step, Steps};

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_archive::{Condition, Place, Simulated};
+use minimq_archive::{Condition, Simulated, Storage};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::code::request::*;
@@ -47,7 +47,7 @@ impl Scene {
     async fn start(settings: &[&str]) -> Self {
         let mut time = Time::new();
         let objects = Simulated::default();
-        time.environment.archive = Some(Place::simulated(&objects));
+        time.environment.archive = Some(Storage::simulated(&objects));
         let broker = time
             .broker(&[&KEYS[..], &["archiveLocation=simulated"], settings].concat())
             .await;

@@ -13,7 +13,7 @@ mod times;
 use std::ops::Range;
 use std::time::Duration;
 
-use minimq_archive::{Place, Simulated};
+use minimq_archive::{Simulated, Storage};
 use minimq_protocol::Command;
 use minimq_protocol::body::{ArchiveCheck, ArchiveOrphans, ArchiveStatus, TopicRetention};
 use minimq_protocol::code::{request, response};
@@ -50,7 +50,7 @@ impl Site {
     fn new() -> Self {
         let mut time = Time::new();
         let objects = Simulated::default();
-        time.environment.archive = Some(Place::simulated(&objects));
+        time.environment.archive = Some(Storage::simulated(&objects));
         let site = Self { time, objects };
         // Log files are dated by the machine's clock.
         site.pass_hours(1);

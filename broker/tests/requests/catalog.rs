@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use minimq_archive::{Place, Simulated};
+use minimq_archive::{Simulated, Storage};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_namesrv::internal::LocalCatalogs;
 use minimq_protocol::Command;
@@ -147,7 +147,7 @@ impl Site {
 
     /// Brokers that start from now on have an archive.
     fn add_archive(&mut self) {
-        self.time.environment.archive = Some(Place::simulated(&Simulated::default()));
+        self.time.environment.archive = Some(Storage::simulated(&Simulated::default()));
     }
 
     async fn publish(&self, id: &str, entries: Vec<Entry>) {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::{Condition, Place, Simulated};
+use minimq_archive::{Condition, Simulated, Storage};
 use minimq_protocol::body::{ArchiveStatus, ConsumeStats};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TRANSACTION_COMMIT;
@@ -414,7 +414,7 @@ async fn messages_expire_and_are_purged_on_a_full_disk() {
 async fn messages_expire_inside_a_segment_and_a_stalled_archive_delays_no_other_topic() {
     let mut time = Time::new();
     let objects = Simulated::default();
-    time.environment.archive = Some(Place::simulated(&objects));
+    time.environment.archive = Some(Storage::simulated(&objects));
     let broker = time
         .broker(&[&RETENTION[..], &["archiveLocation=simulated"]].concat())
         .await;

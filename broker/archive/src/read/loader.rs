@@ -18,9 +18,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cache::{Cache, Claim, Key, Part};
 use super::spill::{Spill, SpillSpace};
 use super::thrashing::Thrashing;
-use crate::place::Place;
 use crate::segment::keys::Page;
 use crate::segment::{Block, Index, Segment};
+use crate::storage::Storage;
 
 /// So many requests run at once.
 const MOST_RUNNING: usize = 32;
@@ -69,7 +69,7 @@ struct Failure {
 }
 
 pub(super) struct Loader {
-    place: Place,
+    place: Storage,
     runtime: Handle,
     /// Has a random key, so that nobody can choose a topic's name to get another's blocks.
     ids: RandomState,
@@ -89,7 +89,7 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    pub(super) fn new(place: Place, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
+    pub(super) fn new(place: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
             place,
             runtime: Handle::current(),
@@ -208,7 +208,9 @@ impl Loader {
                 async move {
                     let page =
                         Page::parse(&index.pages[number], place.read(&index.name, range).await?);
-                    Ok(vec![page.map_err(|how| place.damaged(&index.name, how))])
+                    Ok(vec![
+                        page.map_err(|how| place.corruption_error(&index.name, how)),
+                    ])
                 },
             );
         }
@@ -301,7 +303,8 @@ impl Loader {
             let unpack = move || {
                 let blocks = index.blocks[numbers].iter().map(|info| {
                     let packed = bytes.split_to(info.packed_length as usize);
-                    Block::unpack(info, &packed).map_err(|how| named.damaged(&index.name, &how))
+                    Block::unpack(info, &packed)
+                        .map_err(|how| named.corruption_error(&index.name, &how))
                 });
                 blocks.collect()
             };

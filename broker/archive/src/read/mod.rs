@@ -21,8 +21,8 @@ pub use self::loader::Figures;
 use self::loader::{Loader, Opened};
 pub use self::search::KeyQuery;
 pub use self::spill::SpillSpace;
-use crate::place::Place;
 use crate::segment::{Block, Segment};
+use crate::storage::Storage;
 
 /// What a topic has in the archive.
 #[derive(Clone, Copy, Debug)]
@@ -59,13 +59,13 @@ impl fmt::Debug for Reader {
 impl Reader {
     /// Keeps up to `cache_bytes` of blocks, and 10 MiB of indexes and key pages. Must be called within a runtime.
     #[must_use]
-    pub fn new(place: Place, cache_bytes: usize) -> Self {
+    pub fn new(place: Storage, cache_bytes: usize) -> Self {
         Self::with_spill(place, cache_bytes, None)
     }
 
     /// As [`Self::new`], with a place on disk for the blocks of more consumers than the cache has room for.
     #[must_use]
-    pub fn with_spill(place: Place, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
+    pub fn with_spill(place: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
             loader: Arc::new(Loader::new(place, cache_bytes, space)),
             streams: Arc::default(),

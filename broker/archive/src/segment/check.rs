@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::index::{BlockInfo, Index, Trailer};
 use super::keys::Page;
 use super::{Block, SIGNATURE_LENGTH, Segment, SegmentWriter, signature};
-use crate::place::{Object, Place};
+use crate::storage::{Object, Storage};
 
 /// So many bytes are read with one request.
 const CHUNK_LENGTH: u64 = 4 << 20;
@@ -51,7 +51,7 @@ impl Description {
 }
 
 /// Reads the index of a listed object. `None`: its name is not that of a segment.
-pub async fn describe(place: &Place, object: &Object) -> io::Result<Option<Description>> {
+pub async fn describe(place: &Storage, object: &Object) -> io::Result<Option<Description>> {
     let Some((topic, mut segment)) = Segment::of_object(object) else {
         return Ok(None);
     };
@@ -63,26 +63,26 @@ pub async fn describe(place: &Place, object: &Object) -> io::Result<Option<Descr
 }
 
 /// Reads and checks every byte of a segment.
-pub async fn verify(place: &Place, topic: &str, segment: &Segment) -> io::Result<Description> {
+pub async fn verify(place: &Storage, topic: &str, segment: &Segment) -> io::Result<Description> {
     let name = segment.name(topic);
     let index = Index::read(place, &name, segment).await?;
     let mut chunks = Chunks::new(place, &name, segment);
     if chunks.read(0..SIGNATURE_LENGTH).await? != signature() {
-        return Err(place.damaged(&name, "it does not begin as a segment does"));
+        return Err(place.corruption_error(&name, "it does not begin as a segment does"));
     }
     for &block in &index.blocks {
         chunks.next_block(block).await?;
     }
     for page in &index.pages {
         Page::parse(page, chunks.read(page.range()).await?)
-            .map_err(|how| place.damaged(&name, how))?;
+            .map_err(|how| place.corruption_error(&name, how))?;
     }
     Ok(Description::of(topic, *segment, &index))
 }
 
 /// Makes a segment with this mark of the records that another one has below a log offset.
 pub async fn copy_beginning(
-    place: &Place,
+    place: &Storage,
     whole: &Description,
     below: i64,
     mark: u64,
@@ -110,7 +110,7 @@ pub async fn copy_beginning(
 
 /// Reads nearby ranges of an object with few requests.
 pub(super) struct Chunks {
-    place: Place,
+    place: Storage,
     name: String,
     length: u64,
     /// The last bytes that were read, and where they begin in the object.
@@ -119,7 +119,7 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    pub(super) fn new(place: &Place, name: &str, segment: &Segment) -> Self {
+    pub(super) fn new(place: &Storage, name: &str, segment: &Segment) -> Self {
         Self {
             place: place.clone(),
             name: name.to_owned(),
@@ -136,7 +136,7 @@ impl Chunks {
     }
 
     pub(super) fn damaged(&self, how: &str) -> io::Error {
-        self.place.damaged(&self.name, how)
+        self.place.corruption_error(&self.name, how)
     }
 
     pub(super) async fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, TryGetError};
 
 use super::keys::{KEY_LENGTH, PageInfo};
 use super::{MAGIC, SIGNATURE_LENGTH, Segment, VERSION, signature};
-use crate::place::Place;
+use crate::storage::Storage;
 
 /// Checksum, length of the index, magic and version.
 const TRAILER_LENGTH: usize = 16;
@@ -153,21 +153,21 @@ impl Index {
         out
     }
 
-    pub(crate) async fn read(place: &Place, name: &str, segment: &Segment) -> io::Result<Self> {
+    pub(crate) async fn read(place: &Storage, name: &str, segment: &Segment) -> io::Result<Self> {
         let start = segment.length.saturating_sub(segment.index_length.into());
         let bytes = place.read(name, start..segment.length).await?;
         let trailer = Trailer::parse(place, name, &bytes)?;
         let body = &bytes[..bytes.len() - TRAILER_LENGTH];
         if trailer.index_length != segment.index_length || crc32fast::hash(body) != trailer.checksum
         {
-            return Err(place.damaged(name, "its index does not match its checksum"));
+            return Err(place.corruption_error(name, "its index does not match its checksum"));
         }
         match Self::parse(body) {
             Ok(index) if index.name != name => {
-                Err(place.damaged(name, "it has the content of another segment"))
+                Err(place.corruption_error(name, "it has the content of another segment"))
             }
             Ok(index) if index.is_sound(start) => Ok(index),
-            _ => Err(place.damaged(name, "its index contradicts itself")),
+            _ => Err(place.corruption_error(name, "its index contradicts itself")),
         }
     }
 
@@ -226,14 +226,14 @@ pub(super) struct Trailer {
 
 impl Trailer {
     /// Of an object with this length.
-    pub(super) async fn read(place: &Place, name: &str, length: u64) -> io::Result<Self> {
+    pub(super) async fn read(place: &Storage, name: &str, length: u64) -> io::Result<Self> {
         let start = length.saturating_sub(TRAILER_LENGTH as u64);
         Self::parse(place, name, &place.read(name, start..length).await?)
     }
 
     /// Of the last bytes of an object.
-    fn parse(place: &Place, name: &str, bytes: &[u8]) -> io::Result<Self> {
-        let missing = || place.damaged(name, "it does not end as a segment does");
+    fn parse(place: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
+        let missing = || place.corruption_error(name, "it does not end as a segment does");
         let mut bytes = bytes
             .last_chunk::<TRAILER_LENGTH>()
             .ok_or_else(missing)?

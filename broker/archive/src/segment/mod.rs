@@ -7,7 +7,7 @@ pub(crate) mod keys;
 pub mod scan;
 mod writer;
 
-use crate::place::Object;
+use crate::storage::Object;
 
 pub use self::block::{Block, Entry};
 pub use self::check::{Description, copy_beginning, describe, verify};

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::pin;
 
 use futures_util::TryStreamExt;
-use minimq_archive::{Note, Place, Segment};
+use minimq_archive::{Segment, Storage, TopicManifest};
 
 use crate::base::Refusal;
 
@@ -15,11 +15,11 @@ pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
 pub(super) struct StoredTopic {
     pub(super) objects: Vec<Segment>,
     /// `None` if it is missing or damaged.
-    pub(super) note: Option<Note>,
+    pub(super) note: Option<TopicManifest>,
 }
 
 impl Inventory {
-    pub(crate) async fn take(place: &Place) -> Result<Self, Refusal> {
+    pub(crate) async fn take(place: &Storage) -> Result<Self, Refusal> {
         let failed = |error: io::Error| Refusal::error(error.to_string());
         let mut topics = BTreeMap::<_, StoredTopic>::new();
         let mut objects = pin!(place.objects());
@@ -27,9 +27,9 @@ impl Inventory {
             if let Some((topic, segment)) = Segment::of_object(&object) {
                 let stored = topics.entry(topic.to_owned()).or_default();
                 stored.objects.push(segment);
-            } else if let Some(topic) = Note::topic_of(&object.name)
+            } else if let Some(topic) = TopicManifest::topic_of(&object.name)
                 && let Some(bytes) = place.get(&object.name).await.map_err(failed)?
-                && let Some(note) = Note::parse(&bytes)
+                && let Some(note) = TopicManifest::parse(&bytes)
             {
                 topics.entry(topic.to_owned()).or_default().note = Some(note);
             }
@@ -47,8 +47,8 @@ impl Inventory {
     pub(crate) fn log_end(&self) -> i64 {
         let end = |stored: &StoredTopic| {
             let noted = stored.note.as_ref().map_or(0, |note| {
-                let last = note.outer.last().map_or(0, |last| last.to);
-                last.max(note.floor.below)
+                let last = note.boundary_segments.last().map_or(0, |last| last.to);
+                last.max(note.low_watermark.below)
                     .max(note.gone_below)
                     .max(note.skipped_to)
             });

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, StartError};
 use crate::config::BrokerConfig;
-use crate::state::{ArchiveEdit, Change, Floor, Tenure};
+use crate::state::{ArchiveEdit, Change, LowWatermark, Tenure};
 
 use super::relist::{overlaps, queue_ends, unlist, widen};
 use super::{Archiver, write_edits};
@@ -164,7 +164,7 @@ impl Archiver {
     /// Whether the store knows of a deletion or a purge that an outage has kept from the archive.
     fn has_removed(&self, topic: &str, stored: &StoredTopic) -> bool {
         let last = match &stored.note {
-            Some(note) => note.outer.last(),
+            Some(note) => note.boundary_segments.last(),
             None => stored.objects.last(),
         };
         let retired = self.entry(topic).retired;
@@ -243,8 +243,8 @@ impl Archiver {
             .or_else(|| self.log.tables().floors.get(topic))
             .unwrap_or_default();
         purged.raise(note.purged.clone());
-        purged.below = purged.below.max(Floor::LOWEST);
-        let mut lost = note.outer.clone();
+        purged.below = purged.below.max(LowWatermark::LOWEST);
+        let mut lost = note.boundary_segments.clone();
         lost.retain(|segment| {
             !overlaps(segments, segment)
                 && !overlaps(&entry.segments, segment)
@@ -284,8 +284,8 @@ impl Archiver {
                 .chain(edits)
                 .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
-        if note.floor.below > 0 {
-            let changes = Change::raising(&note.floor, topic, writer.most_queues());
+        if note.low_watermark.below > 0 {
+            let changes = Change::raising(&note.low_watermark, topic, writer.most_queues());
             writer.write(changes)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::{Note, Reader, Segment, Topic};
+use minimq_archive::{Reader, Segment, Topic, TopicManifest};
 use minimq_store::internal::Seam;
 
 use crate::archiver::losses::regained_by;
@@ -23,7 +23,7 @@ const UNKNOWN_HOURS: i64 = 100 * 365 * 24;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) topic: String,
-    pub(super) note: Note,
+    pub(super) note: TopicManifest,
     /// In log order.
     pub(super) segments: Vec<Segment>,
     pub(super) queues: Queues,
@@ -39,13 +39,17 @@ pub(super) struct Plan {
 impl Plan {
     /// How many of these offsets are neither below the floor nor counted as lost.
     fn uncounted(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
-        let first = offsets.start.max(self.note.floor.first(queue_id));
-        self.note.losses.count_others(queue_id, first..offsets.end)
+        let first = offsets
+            .start
+            .max(self.note.low_watermark.first_offset(queue_id));
+        self.note
+            .losses
+            .count_not_lost(queue_id, first..offsets.end)
     }
 
     /// The note may know of offsets before and after those of the objects.
     fn add_noted_offsets(&mut self) {
-        let floor = &self.note.floor;
+        let floor = &self.note.low_watermark;
         for (id, noted) in &self.note.queues {
             let found = self.queues.get(id).cloned().unwrap_or(noted.end..noted.end);
             self.absent += self.uncounted(*id, noted.start..found.start);
@@ -54,7 +58,10 @@ impl Plan {
         widen(&mut self.queues, self.note.queues.clone());
         widen(
             &mut self.queues,
-            floor.firsts.iter().map(|(id, first)| (*id, *first..*first)),
+            floor
+                .first_offsets
+                .iter()
+                .map(|(id, first)| (*id, *first..*first)),
         );
     }
 }
@@ -168,7 +175,7 @@ impl Archiver {
         let known_end = plan
             .segments
             .iter()
-            .chain(&plan.note.outer)
+            .chain(&plan.note.boundary_segments)
             .map(|segment| segment.to)
             .max();
         match candidates.first() {
@@ -195,7 +202,7 @@ impl Archiver {
         let known = asked
             .chain(self.listed_hours(&plan.topic))
             .fold(plan.note.hours, i64::max);
-        let floor = &plan.note.floor;
+        let floor = &plan.note.low_watermark;
         let oldest = plan
             .segments
             .iter()

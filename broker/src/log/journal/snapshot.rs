@@ -201,7 +201,7 @@ impl<L: JournalLog> Writer<'_, L> {
 fn cost_of(change: &Change) -> usize {
     match change {
         Change::Offsets { queues, .. } | Change::QueueEnds { ends: queues, .. } => queues.len() + 4,
-        Change::Floor(_, floor) => floor.firsts.len() + 4,
+        Change::Floor(_, floor) => floor.first_offsets.len() + 4,
         Change::Received { steps, .. } => steps.len() * 4,
         _ => ITEM_COST,
     }

@@ -1,6 +1,6 @@
 //! `mqbroker --restore-archive`.
 
-use minimq_archive::{Condition, Note, QueueRange};
+use minimq_archive::{Condition, QueueRange, TopicManifest};
 use minimq_broker::internal::restore_archive;
 use minimq_common::temporary::TemporaryFolder;
 
@@ -199,7 +199,7 @@ async fn new_messages_at_the_offsets_of_dropped_ones_do_not_count_as_lost() {
     site.until_noted("queue 0 0 3").await;
     lost.stop().await;
     // As if a full disk had dropped the topic's last two messages.
-    let mut note = Note::parse(site.note().as_bytes()).unwrap();
+    let mut note = TopicManifest::parse(site.note().as_bytes()).unwrap();
     note.lost = 2;
     note.losses.insert(QueueRange {
         queue_id: 0,

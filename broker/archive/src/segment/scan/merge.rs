@@ -10,8 +10,8 @@ use std::ops::Range;
 use super::source::Source;
 use super::tally::{Run, Summary, Tally};
 use super::{TopicFolder, Visitor};
-use crate::place::Place;
 use crate::segment::{BlockInfo, Segment};
+use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
     sources: Vec<Source>,
@@ -24,7 +24,7 @@ pub(super) struct Merge<'v, V> {
 
 impl<'v, V: Visitor> Merge<'v, V> {
     pub(super) async fn begin(
-        place: &Place,
+        place: &Storage,
         folder: TopicFolder,
         visitor: &'v mut V,
     ) -> io::Result<Self> {

@@ -22,8 +22,8 @@ use self::merge::Merge;
 use self::source::Source;
 pub use self::tally::Summary;
 use super::Segment;
-use crate::note::Note;
-use crate::place::{Object, Place};
+use crate::manifest::TopicManifest;
+use crate::storage::{Object, Storage};
 
 /// So many indexes are read at once.
 const MAX_OPENING: usize = 8;
@@ -39,7 +39,7 @@ pub struct TopicFolder {
 
 impl TopicFolder {
     fn of_note(object: &Object) -> Option<Self> {
-        let path = Note::topic_of(&object.name)?;
+        let path = TopicManifest::topic_of(&object.name)?;
         let (set, topic) = path.rsplit_once('/').unwrap_or(("", path));
         Some(Self {
             set: set.to_owned(),
@@ -47,7 +47,7 @@ impl TopicFolder {
         })
     }
 
-    fn place_of_set(&self, whole: &Place) -> Place {
+    fn place_of_set(&self, whole: &Storage) -> Storage {
         match self.set.as_str() {
             "" => whole.clone(),
             set => whole.within(set),
@@ -55,14 +55,15 @@ impl TopicFolder {
     }
 
     /// An empty note stands for a missing one.
-    async fn note(&self, whole: &Place) -> io::Result<Note> {
+    async fn note(&self, whole: &Storage) -> io::Result<TopicManifest> {
         let place = self.place_of_set(whole);
-        let name = Note::name(&self.topic);
+        let name = TopicManifest::name(&self.topic);
         let Some(bytes) = place.get(&name).await? else {
-            return Ok(Note::default());
+            return Ok(TopicManifest::default());
         };
-        Note::parse(&bytes)
-            .ok_or_else(|| place.damaged(&name, "purged messages cannot be told from others"))
+        TopicManifest::parse(&bytes).ok_or_else(|| {
+            place.corruption_error(&name, "purged messages cannot be told from others")
+        })
     }
 }
 
@@ -117,7 +118,7 @@ pub trait Visitor {
 }
 
 /// The segments at any depth of a place, by folder and log offset.
-pub fn segments(place: &Place, topic: Option<&str>) -> impl Stream<Item = io::Result<Listed>> {
+pub fn segments(place: &Storage, topic: Option<&str>) -> impl Stream<Item = io::Result<Listed>> {
     segments_among(place.objects(), topic)
 }
 
@@ -131,7 +132,7 @@ fn segments_among(
 
 /// Visits the messages of these [`segments`], except those that were purged, or are gone for good in another way.
 pub async fn scan(
-    place: &Place,
+    place: &Storage,
     topic: Option<&str>,
     visitor: &mut impl Visitor,
 ) -> io::Result<Vec<Summary>> {

@@ -6,10 +6,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Listed;
-use crate::place::Place;
 use crate::segment::check::Chunks;
 use crate::segment::index::Trailer;
 use crate::segment::{Block, BlockInfo, Entry, Index, Segment};
+use crate::storage::Storage;
 
 pub(super) struct Source {
     pub(super) segment: Segment,
@@ -25,7 +25,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) async fn open(whole: &Place, listed: &Listed) -> io::Result<Self> {
+    pub(super) async fn open(whole: &Storage, listed: &Listed) -> io::Result<Self> {
         let place = listed.folder.place_of_set(whole);
         let mut segment = listed.segment;
         let name = segment.name(&listed.folder.topic);

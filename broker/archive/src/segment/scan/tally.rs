@@ -5,7 +5,7 @@ use std::io;
 use std::ops::{Range, RangeInclusive};
 
 use super::{Fault, TopicFolder, Visitor};
-use crate::note::Note;
+use crate::manifest::TopicManifest;
 use crate::segment::Segment;
 
 /// After so many reads in a row without an answer, the whole place counts as out of reach.
@@ -46,7 +46,7 @@ pub(super) struct Run {
 pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
-    pub(super) note: Note,
+    pub(super) note: TopicManifest,
     /// The offset with which each queue should go on.
     next: BTreeMap<i32, i64>,
     unanswered: u32,
@@ -60,7 +60,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
                 folder,
                 ..Summary::default()
             },
-            note: Note::default(),
+            note: TopicManifest::default(),
             next: BTreeMap::new(),
             unanswered: 0,
         }
@@ -94,7 +94,9 @@ impl<'v, V: Visitor> Tally<'v, V> {
                 .queues
                 .get(&queue_id)
                 .map_or(first, |offsets| offsets.start);
-            noted.max(self.note.floor.first(queue_id)).min(first)
+            noted
+                .max(self.note.low_watermark.first_offset(queue_id))
+                .min(first)
         })
     }
 
@@ -131,7 +133,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
     fn skip_to(&mut self, queue_id: i32, offset: i64) {
         let offsets = self
             .expect(queue_id, offset)
-            .max(self.note.floor.first(queue_id))..offset;
+            .max(self.note.low_watermark.first_offset(queue_id))..offset;
         if !offsets.is_empty() {
             self.next.insert(queue_id, offset);
             self.summary.missing += offset.abs_diff(offsets.start);

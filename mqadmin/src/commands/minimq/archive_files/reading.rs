@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
 use minimq_archive::scan::{self, Fault, Summary, TopicFolder, Visitor};
-use minimq_archive::{Place, Purpose};
+use minimq_archive::{Purpose, Storage};
 use percent_encoding::percent_decode;
 
 use super::export::{Export, WriteOutcome};
@@ -27,7 +27,7 @@ pub(super) struct BrokerSet {
 
 impl BrokerSet {
     /// Takes the names from a folder whose path ends with `CLUSTER/BROKER`.
-    fn from_folder(storage: &Place, folder: &str) -> Self {
+    fn from_folder(storage: &Storage, folder: &str) -> Self {
         let path = Path::new(&storage.to_string()).join(folder);
         let path = std::path::absolute(&path).unwrap_or(path);
         let mut names = path
@@ -42,7 +42,7 @@ impl BrokerSet {
 
 /// The segments of one topic or of all.
 pub(super) struct Archive<'a> {
-    storage: Place,
+    storage: Storage,
     topic: Option<&'a str>,
     clusters: BTreeSet<String>,
     bytes: u64,
@@ -51,7 +51,7 @@ pub(super) struct Archive<'a> {
 impl<'a> Archive<'a> {
     /// Lists the segments. It is an error if there are none.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
-        let storage = Place::open_for(location, Purpose::Export).map_err(Failure::of_place)?;
+        let storage = Storage::open_for(location, Purpose::Export).map_err(Failure::of_place)?;
         let mut archive = Self {
             storage: storage.clone(),
             topic,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use minimq_archive::{Found, Location, Place, Purpose, Stored};
+use minimq_archive::{Location, ObjectLookup, Purpose, Storage, StoredObject};
 
 use super::folder::{self, Lock};
 use super::{manifest, users};
@@ -28,7 +28,7 @@ const EXPECTED_ENTRIES: [&str; 6] = [
 ];
 
 pub(super) struct BackupStorage {
-    storage: Place,
+    storage: Storage,
     /// `None` in S3.
     folder: Option<PathBuf>,
 }
@@ -63,14 +63,14 @@ impl BackupStorage {
     fn open_exact(path_or_url: &str) -> Result<Self, Failure> {
         let is_folder = matches!(Location::parse(path_or_url), Ok(Location::Folder(_)));
         Ok(Self {
-            storage: Place::open_for(path_or_url, Purpose::Backup).map_err(Failure::of_place)?,
+            storage: Storage::open_for(path_or_url, Purpose::Backup).map_err(Failure::of_place)?,
             folder: is_folder.then(|| path_or_url.into()),
         })
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
-            Ok(found) => Ok(!matches!(found, Found::Nothing)),
+            Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // An account may be limited to one of the two paths.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
             Err(error) => Err(Failure::of_place(error)),
@@ -127,7 +127,7 @@ impl BackupStorage {
         &self,
         name: &str,
         lengths: RangeInclusive<u64>,
-    ) -> Result<Found, Failure> {
+    ) -> Result<ObjectLookup, Failure> {
         let found = self.storage.find(name, lengths).await;
         found.map_err(Failure::of_place)
     }
@@ -138,11 +138,11 @@ impl BackupStorage {
         &self,
         name: &str,
         lengths: RangeInclusive<u64>,
-    ) -> Result<Option<Stored>, Failure> {
+    ) -> Result<Option<StoredObject>, Failure> {
         match self.find(name, lengths.clone()).await? {
-            Found::Nothing => Ok(None),
-            Found::Whole(stored) => Ok(Some(stored)),
-            Found::OtherLength(length) => {
+            ObjectLookup::Missing => Ok(None),
+            ObjectLookup::Whole(stored) => Ok(Some(stored)),
+            ObjectLookup::UnexpectedLength(length) => {
                 let nearest = length.clamp(*lengths.start(), *lengths.end());
                 let than = if length > nearest { "more" } else { "fewer" };
                 Err(self
@@ -171,7 +171,7 @@ impl BackupStorage {
     pub(super) async fn has_content(&self, name: &str, bytes: &[u8]) -> Result<bool, Failure> {
         let length = bytes.len() as u64;
         let found = self.find(name, length..=length).await?;
-        Ok(matches!(found, Found::Whole(stored) if stored.bytes == bytes))
+        Ok(matches!(found, ObjectLookup::Whole(stored) if stored.bytes == bytes))
     }
 
     /// Lists the length of each file in `subfolder`, keyed by its path within the backup.
@@ -204,7 +204,7 @@ impl BackupStorage {
         &self,
         name: &str,
         bytes: Bytes,
-        expected: Option<&Stored>,
+        expected: Option<&StoredObject>,
     ) -> Result<bool, Failure> {
         let written = self.storage.put_if(name, bytes.clone(), expected).await;
         // If the answer to a successful write is lost, the retry fails its precondition. So compare the content too.

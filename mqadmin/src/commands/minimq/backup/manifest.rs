@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::ops::{Range, RangeInclusive};
 
-use minimq_archive::{Found, Stored};
+use minimq_archive::{ObjectLookup, StoredObject};
 use minimq_protocol::CompressionType;
 use minimq_protocol::header::LONGEST_LOG_READ;
 
@@ -119,7 +119,7 @@ impl Manifest {
 
     /// Reads the progress file of an interrupted run. It only saves time, so a corrupt file is treated as missing.
     pub(super) async fn read_progress(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
-        let Found::Whole(stored) = storage.find(PROGRESS_FILE, ANY_LENGTH).await? else {
+        let ObjectLookup::Whole(stored) = storage.find(PROGRESS_FILE, ANY_LENGTH).await? else {
             return Ok(None);
         };
         let list = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
@@ -154,7 +154,7 @@ impl Manifest {
         )))
     }
 
-    fn from_stored(storage: &BackupStorage, stored: &Stored) -> Result<Self, Failure> {
+    fn from_stored(storage: &BackupStorage, stored: &StoredObject) -> Result<Self, Failure> {
         let text = minimq_common::user_text::read(&stored.bytes).unwrap_or_default();
         if text
             .lines()

@@ -1,43 +1,44 @@
-//! What a user writes to name a place.
+//! Parses the user's setting for where an archive or a backup is stored: a folder path or `s3://BUCKET/PATH`.
 
 use std::io;
 use std::path::Path;
 
 /// A relative path that begins with one of these is taken for a mistyped URL.
-const URL_STARTS: [&str; 8] = [
+const URL_PREFIXES: [&str; 8] = [
     "s3:", "s3a:", "s3;", "s3//", "gs:", "arn:", "http:", "https:",
 ];
 
-/// The kind of a place, and its address.
+/// The storage backend and the address within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location<'a> {
     /// A folder, which need not exist.
     Folder(&'a Path),
     /// `s3://BUCKET/PATH`.
     S3 {
-        /// Not empty.
+        /// The bucket's name, never empty.
         bucket: &'a str,
-        /// As it was written.
+        /// The path within the bucket, exactly as the user wrote it.
         path: &'a str,
     },
 }
 
 impl<'a> Location<'a> {
-    /// Refuses a folder that looks like a URL: what is meant to outlive the local disk would be kept on it.
+    /// Parses a location. Refuses a folder path that looks like a mistyped URL, since data meant for remote storage
+    /// would end up on the local disk.
     pub fn parse(given: &'a str) -> io::Result<Self> {
         let neither = "it is neither a folder nor s3://BUCKET/PATH";
         if let Some(rest) = given.strip_prefix("s3://") {
             return match rest.split_once('/').unwrap_or((rest, "")) {
-                ("", _) => Err(invalid(given, "it names no bucket")),
+                ("", _) => Err(invalid_location(given, "it names no bucket")),
                 (bucket, path) => Ok(Self::S3 { bucket, path }),
             };
         }
         if given.is_empty() || given.contains("://") {
-            return Err(invalid(given, neither));
+            return Err(invalid_location(given, neither));
         }
         if resembles_url(&given.trim_start().to_ascii_lowercase()) {
             let why = format!("{neither}. If you mean a folder of this name, write ./{given}");
-            return Err(invalid(given, &why));
+            return Err(invalid_location(given, &why));
         }
         Ok(Self::Folder(Path::new(given)))
     }
@@ -60,9 +61,9 @@ fn resembles_url(path: &str) -> bool {
     let first = path.split('/').next().unwrap_or_default();
     first.ends_with(':')
         || first.ends_with(".amazonaws.com")
-        || URL_STARTS.iter().any(|start| path.starts_with(start))
+        || URL_PREFIXES.iter().any(|start| path.starts_with(start))
 }
 
-pub(super) fn invalid(given: &str, why: &str) -> io::Error {
+pub(super) fn invalid_location(given: &str, why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, format!("{given}: {why}"))
 }

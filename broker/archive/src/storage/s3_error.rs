@@ -1,5 +1,5 @@
-//! What the errors of the S3 client mean. Their own text is never shown: it has S3's whole answer, which may repeat the signed
-//! request with its session token.
+//! Classifies the S3 client's errors, and turns them into messages with a cause and a remedy. The client's own error
+//! text is never shown: it contains S3's whole response, which may echo the signed request with its session token.
 
 use std::io::{self, ErrorKind};
 
@@ -9,15 +9,15 @@ use object_store::client::HttpError;
 use super::{MISSING_BUCKET, Purpose};
 
 /// The statuses with which S3 asks to try again later.
-const BUSY: [u16; 6] = [408, 429, 500, 502, 503, 504];
+const RETRYABLE_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
 const MAX_SHOWN_CHARS: usize = 300;
-const CREDENTIALS: [&str; 3] = [
+const CREDENTIAL_VARIABLES: [&str; 3] = [
     "AWS_SESSION_TOKEN",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_ACCESS_KEY_ID",
 ];
-/// A shorter value would match ordinary words.
-const MIN_HIDDEN_LENGTH: usize = 8;
+/// Shorter credentials are not redacted, because they would match ordinary words.
+const MIN_REDACTED_LENGTH: usize = 8;
 const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; an endpoint \
     without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, and a slow link a longer AWS_TIMEOUT";
 
@@ -29,7 +29,7 @@ struct Refusal {
 }
 
 impl Refusal {
-    /// The client tells the status and the body only in its text.
+    /// Parses the HTTP status and the XML body out of the error's text, the only form in which the client exposes them.
     fn of(error: &Error) -> Option<Self> {
         let text = error.to_string();
         let (status, body) = match text.split_once("non-2xx status code: ") {
@@ -52,7 +52,7 @@ impl Refusal {
             return "Restore the object from its cold storage class".to_owned();
         }
         match self.status {
-            status if BUSY.contains(&status) => {
+            status if RETRYABLE_STATUSES.contains(&status) => {
                 "S3 is busy or out of order: see the provider's status".to_owned()
             }
             403 => format!(
@@ -75,7 +75,7 @@ fn permissions(purpose: Purpose) -> &'static str {
     }
 }
 
-/// An error with its cause and its remedy.
+/// Converts a client error to an `io::Error` that states the cause and the remedy.
 pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Error {
     let refusal = Refusal::of(error);
     let kind = match (error, refusal.as_ref().map(|refusal| refusal.status)) {
@@ -83,7 +83,7 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
         (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => ErrorKind::AlreadyExists,
         (_, Some(403)) => ErrorKind::PermissionDenied,
         (_, Some(501)) => ErrorKind::Unsupported,
-        _ if is_unanswered(error) => ErrorKind::NotConnected,
+        _ if is_connection_error(error) => ErrorKind::NotConnected,
         _ => ErrorKind::Other,
     };
     let Some(refusal) = refusal else {
@@ -106,13 +106,13 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
     )
 }
 
-/// One short line without credentials, which a provider may also quote in its message.
+/// Shortens text to one line and removes credentials, which a provider may quote in its message.
 fn redacted(text: &str) -> String {
-    // A token of the metadata service is in no variable.
+    // A token from the instance metadata service is in no environment variable, so cut the text at its header name.
     let header = text.to_ascii_lowercase().find("x-amz-security-token");
     let mut text = text[..header.unwrap_or(text.len())].to_owned();
-    for secret in CREDENTIALS.into_iter().flat_map(std::env::var) {
-        if secret.len() >= MIN_HIDDEN_LENGTH {
+    for secret in CREDENTIAL_VARIABLES.into_iter().flat_map(std::env::var) {
+        if secret.len() >= MIN_REDACTED_LENGTH {
             text = text.replace(&secret, "******");
         }
     }
@@ -125,7 +125,7 @@ fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'stat
 }
 
 /// Whether the connection has failed.
-pub(super) fn is_unanswered(error: &Error) -> bool {
+pub(super) fn is_connection_error(error: &Error) -> bool {
     causes(error).any(<dyn std::error::Error>::is::<HttpError>)
 }
 
@@ -135,5 +135,5 @@ pub(super) fn status(error: &Error) -> Option<u16> {
 
 /// Whether S3 asks to try again later.
 pub(super) fn is_busy(error: &Error) -> bool {
-    status(error).is_some_and(|status| BUSY.contains(&status))
+    status(error).is_some_and(|status| RETRYABLE_STATUSES.contains(&status))
 }

@@ -1,5 +1,5 @@
-//! The threads of a place. Signing and unpacking take milliseconds, and a network folder can hang for good. Neither may take threads
-//! from sends or from the journal.
+//! A dedicated tokio runtime for archive I/O. Signing requests and decompressing blocks take milliseconds, and a
+//! network file system can hang forever. Neither may take threads from the broker's sends or from its journal.
 
 use std::io;
 use std::sync::Arc;
@@ -9,21 +9,22 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-/// So many calls may wait for a file system at once.
-const MOST_BLOCKED: usize = 8;
+/// Maximum number of concurrent blocking file system calls.
+const MAX_BLOCKING_CALLS: usize = 8;
 
 pub(super) struct Threads {
     /// Started by the first call, since most brokers never archive anything.
     runtime: Mutex<Option<Runtime>>,
-    /// Calls wait here, where cancelling them frees their memory. The runtime's own queue would keep it.
-    turns: Arc<Semaphore>,
+    /// Blocking calls queue on this semaphore, where cancelling a call frees its buffers. The runtime's own queue would
+    /// keep them.
+    permits: Arc<Semaphore>,
 }
 
 impl Default for Threads {
     fn default() -> Self {
         Self {
             runtime: Mutex::new(None),
-            turns: Arc::new(Semaphore::new(MOST_BLOCKED)),
+            permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS)),
         }
     }
 }
@@ -37,7 +38,7 @@ impl Threads {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let started = Builder::new_multi_thread()
             .worker_threads((cores / 2).clamp(1, 4))
-            .max_blocking_threads(MOST_BLOCKED)
+            .max_blocking_threads(MAX_BLOCKING_CALLS)
             .thread_name("archive")
             .enable_all()
             .build()?;
@@ -55,9 +56,9 @@ impl Threads {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let turn = self.turns.clone().acquire_owned().await;
+        let permit = self.permits.clone().acquire_owned().await;
         let running = self.handle()?.spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         });
         running.await?

@@ -1,4 +1,5 @@
-//! Where an archive or a backup is. An object appears there whole or not at all.
+//! Object storage for archives and backups. `Storage` offers one API over three backends: a folder, S3, and an
+//! in-memory simulation. Writes are atomic: an object appears whole or not at all.
 
 pub mod folder;
 mod folder_listing;
@@ -24,38 +25,39 @@ use futures_util::{Stream, TryStreamExt, stream};
 
 use self::folder::Folder;
 pub use self::location::Location;
-use self::location::invalid;
+use self::location::invalid_location;
 pub use self::simulated::{Condition, Simulated};
 use self::threads::Threads;
 pub use self::upload::Upload;
 
 /// The longest object that is read without knowing its length.
-const LONGEST_SMALL_OBJECT: u64 = 1 << 20;
-/// The length of a page of [`Place::objects`]. A folder is read once for each page.
+const MAX_SMALL_OBJECT_BYTES: u64 = 1 << 20;
+/// Objects per page of `Storage::objects`. The folder backend walks its folder once for each page.
 const PAGE_LENGTH: usize = 4096;
 
-/// The kind of the error for a bucket that does not exist. With `NotFound`, its objects would pass for deleted.
+/// The error kind for a bucket that does not exist. With `NotFound`, callers would conclude that its objects were
+/// deleted.
 pub const MISSING_BUCKET: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
-type Answer<'a, T> = BoxFuture<'a, io::Result<T>>;
+type IoFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
 
-/// A kind of place. Only a missing object is an error of the kind `NotFound`.
-trait Objects: Send + Sync {
-    /// Fewer bytes if the object ends before the range does.
-    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes>;
-    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found>;
-    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()>;
-    fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>>;
-    fn delete(&self, name: String) -> Answer<'_, ()>;
-    fn list(&self, request: PageRequest) -> Answer<'_, Page>;
+/// A storage backend. It must return the error kind `NotFound` only for a missing object.
+trait Backend: Send + Sync {
+    /// Reads a byte range. Returns fewer bytes if the object ends before the range does.
+    fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes>;
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup>;
+    fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()>;
+    fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>>;
+    fn delete(&self, name: String) -> IoFuture<'_, ()>;
+    fn list(&self, request: PageRequest) -> IoFuture<'_, Page>;
 
-    /// Only a file system has folders.
-    fn create_folder(&self, _name: &str) -> Answer<'_, ()> {
+    /// Creates a folder and its ancestors. Does nothing unless the backend is a file system.
+    fn create_folder(&self, _name: &str) -> IoFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
     /// As `create_folder`, but fails if the folder above is missing.
-    fn create_subfolder(&self, _name: &str) -> Answer<'_, ()> {
+    fn create_subfolder(&self, _name: &str) -> IoFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
@@ -69,7 +71,7 @@ trait Objects: Send + Sync {
 struct PageRequest {
     /// Empty, or ends with a slash.
     folder: String,
-    /// The `next` of the page before.
+    /// The continuation token from the previous page's `next`.
     token: Option<String>,
     /// S3 has its own, lower limit.
     max_objects: usize,
@@ -82,14 +84,14 @@ struct Page {
 }
 
 /// An object that is being written. Dropping it discards the parts.
-trait Parts: Send + Sync {
-    fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()>;
-    fn finish(&mut self) -> Answer<'_, ()>;
+trait MultipartUpload: Send + Sync {
+    fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()>;
+    fn finish(&mut self) -> IoFuture<'_, ()>;
 }
 
-/// What a write does to an object that has its name.
+/// What a write does if an object of that name already exists.
 #[derive(Clone, PartialEq, Eq)]
-enum Existing {
+enum IfExists {
     Replace,
     /// The write fails with `AlreadyExists`.
     Keep,
@@ -97,29 +99,29 @@ enum Existing {
     ReplaceVersion(Option<String>),
 }
 
-/// What a place is opened for. That decides the advice in errors, and who repeats a failed request.
+/// What the storage is used for. This decides the advice in error messages, and which layer retries a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A broker's archive. The broker reports a failure at once, and tries again by itself.
     Archive,
-    /// A backup or a restore. The place waits out a short outage of S3.
+    /// A backup or a restore. The backend retries requests during a short outage of S3.
     Backup,
-    /// A tool reads an archive. The place waits as for a backup.
+    /// A tool reads an archive. Requests are retried as for a backup.
     Export,
 }
 
-/// What a place has under a name.
-pub enum Found {
+/// The result of reading a whole object by name.
+pub enum ObjectLookup {
     /// No object.
-    Nothing,
+    Missing,
     /// An object of a length that was not asked for. It was not read.
-    OtherLength(u64),
+    UnexpectedLength(u64),
     /// The object.
-    Whole(Stored),
+    Whole(StoredObject),
 }
 
 /// One version of an object.
-pub struct Stored {
+pub struct StoredObject {
     /// Its content.
     pub bytes: Bytes,
     e_tag: Option<String>,
@@ -128,123 +130,125 @@ pub struct Stored {
 /// An entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
-    /// Relative to the place.
+    /// The object's name, relative to the storage's root.
     pub name: String,
     /// In bytes.
     pub length: u64,
 }
 
-/// A folder, or a path in a bucket. A call waits as long as the place stalls, and may be cancelled. A cancelled write may still happen.
+/// A handle to a folder or to a path in an S3 bucket. Calls wait for as long as the backend stalls, and may be
+/// cancelled. A cancelled write may still take effect.
 #[derive(Clone)]
-pub struct Place {
-    objects: Arc<dyn Objects>,
-    /// A simulated place has none, so that a seed repeats exactly.
+pub struct Storage {
+    backend: Arc<dyn Backend>,
+    /// The dedicated thread pool. `None` for simulated storage, so that a simulation stays deterministic.
     threads: Option<Arc<Threads>>,
-    shown: Arc<str>,
+    display_name: Arc<str>,
     /// Empty, or ends with a slash.
     prefix: Arc<str>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Storage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.shown)
+        out.write_str(&self.display_name)
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for Storage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_tuple("Place").field(&self.shown).finish()
+        out.debug_tuple("Place").field(&self.display_name).finish()
     }
 }
 
-impl Place {
-    /// A folder, or `s3://BUCKET/PATH` with the settings of the variables `AWS_…`. Checks the settings, but sends no request.
+impl Storage {
+    /// Opens a broker's archive: a folder, or `s3://BUCKET/PATH` configured by the `AWS_…` environment variables.
+    /// Checks the settings, but sends no request.
     pub fn open(given: &str) -> io::Result<Self> {
         Self::open_for(given, Purpose::Archive)
     }
 
-    /// As [`Self::open`], which is for a broker.
+    /// Like [`Self::open`], for any purpose.
     #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
     pub fn open_for(given: &str, purpose: Purpose) -> io::Result<Self> {
         let threads = Arc::new(Threads::default());
-        let objects: Arc<dyn Objects> = match Location::parse(given)? {
+        let backend: Arc<dyn Backend> = match Location::parse(given)? {
             Location::Folder(root) => Arc::new(Folder::new(root.into(), threads.clone())),
             #[cfg(feature = "s3")]
             Location::S3 { bucket, path } => {
                 let bucket = s3::Bucket::open(bucket, path, purpose, threads.clone());
-                Arc::new(bucket.map_err(|why| invalid(given, &why))?)
+                Arc::new(bucket.map_err(|why| invalid_location(given, &why))?)
             }
             #[cfg(not(feature = "s3"))]
             Location::S3 { .. } => {
-                return Err(invalid(
+                return Err(invalid_location(
                     given,
                     "this program was built without its feature `s3`",
                 ));
             }
         };
         Ok(Self {
-            objects,
+            backend,
             threads: Some(threads),
-            shown: given.trim_end_matches('/').into(),
+            display_name: given.trim_end_matches('/').into(),
             prefix: "".into(),
         })
     }
 
-    /// A place in memory.
+    /// Creates in-memory storage for tests.
     #[must_use]
     pub fn simulated(objects: &Simulated) -> Self {
         Self {
-            objects: Arc::new(objects.clone()),
+            backend: Arc::new(objects.clone()),
             threads: None,
-            shown: "simulated".into(),
+            display_name: "simulated".into(),
             prefix: "".into(),
         }
     }
 
-    /// One folder of this place.
+    /// Returns a handle whose root is a subfolder of this storage.
     #[must_use]
     pub fn within(&self, folder: &str) -> Self {
         Self {
-            shown: format!("{self}/{folder}").into(),
+            display_name: format!("{self}/{folder}").into(),
             prefix: format!("{}{folder}/", self.prefix).into(),
             ..self.clone()
         }
     }
 
-    /// Prepares the place for its first object. A write makes at most the object's own subfolder. So it fails if the place has been
-    /// moved or unmounted, and does not begin a second one.
+    /// Creates the root folder; call this before the first write. A write itself creates at most the object's own
+    /// subfolder, so it fails if the root was moved or unmounted instead of silently starting a second archive.
     pub async fn create(&self) -> io::Result<()> {
-        let created = self.objects.create_folder(&self.prefix).await;
-        created.map_err(|error| self.failed("write", "", &error))
+        let created = self.backend.create_folder(&self.prefix).await;
+        created.map_err(|error| self.operation_error("write", "", &error))
     }
 
     /// How long to wait for a call that usually ends within `usual`. A request gets all the time that `AWS_TIMEOUT` allows.
     #[must_use]
     pub fn time_limit(&self, usual: Duration) -> Duration {
-        usual.saturating_add(self.objects.timeout().unwrap_or_default())
+        usual.saturating_add(self.backend.timeout().unwrap_or_default())
     }
 
     /// Reads an object of at most 1 MiB.
     pub async fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
-        match self.find(name, 0..=LONGEST_SMALL_OBJECT).await? {
-            Found::Nothing => Ok(None),
-            Found::Whole(stored) => Ok(Some(stored.bytes)),
-            Found::OtherLength(length) => {
-                let how = format!("it has {length} bytes, more than {LONGEST_SMALL_OBJECT}");
-                Err(self.damaged(name, &how))
+        match self.find(name, 0..=MAX_SMALL_OBJECT_BYTES).await? {
+            ObjectLookup::Missing => Ok(None),
+            ObjectLookup::Whole(stored) => Ok(Some(stored.bytes)),
+            ObjectLookup::UnexpectedLength(length) => {
+                let how = format!("it has {length} bytes, more than {MAX_SMALL_OBJECT_BYTES}");
+                Err(self.corruption_error(name, &how))
             }
         }
     }
 
     /// Reads an object if it has one of these lengths.
-    pub async fn find(&self, name: &str, lengths: RangeInclusive<u64>) -> io::Result<Found> {
+    pub async fn find(&self, name: &str, lengths: RangeInclusive<u64>) -> io::Result<ObjectLookup> {
         match self
-            .objects
-            .read_whole(self.whole_name(name)?, lengths)
+            .backend
+            .read_whole(self.full_name(name)?, lengths)
             .await
         {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Nothing),
-            found => found.map_err(|error| self.failed("read", name, &error)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ObjectLookup::Missing),
+            found => found.map_err(|error| self.operation_error("read", name, &error)),
         }
     }
 
@@ -254,22 +258,22 @@ impl Place {
             return Ok(Bytes::new());
         }
         let length = range.end - range.start;
-        match self.objects.read(self.whole_name(name)?, range).await {
+        match self.backend.read(self.full_name(name)?, range).await {
             Ok(bytes) if bytes.len() as u64 == length => Ok(bytes),
-            Ok(_) => Err(self.damaged(name, "it is too short")),
+            Ok(_) => Err(self.corruption_error(name, "it is too short")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(
                 error.kind(),
                 format!(
                     "{self}/{name} is missing. Check that this is the archive's place, or put the object back from a copy"
                 ),
             )),
-            Err(error) => Err(self.failed("read", name, &error)),
+            Err(error) => Err(self.operation_error("read", name, &error)),
         }
     }
 
-    /// Returns when the object is durable.
+    /// Writes an object, replacing any existing one. Returns when the object is durable.
     pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        self.write(name, bytes, Existing::Replace).await
+        self.write(name, bytes, IfExists::Replace).await
     }
 
     /// As [`Self::put`], unless the object exists. Returns whether it was written.
@@ -283,24 +287,24 @@ impl Place {
         &self,
         name: &str,
         bytes: Bytes,
-        before: Option<&Stored>,
+        before: Option<&StoredObject>,
     ) -> io::Result<bool> {
-        let existing = before.map_or(Existing::Keep, |before| {
-            Existing::ReplaceVersion(before.e_tag.clone())
+        let if_exists = before.map_or(IfExists::Keep, |before| {
+            IfExists::ReplaceVersion(before.e_tag.clone())
         });
-        match self.write(name, bytes, existing).await {
+        match self.write(name, bytes, if_exists).await {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    async fn write(&self, name: &str, bytes: Bytes, existing: Existing) -> io::Result<()> {
-        let whole = self.whole_name(name)?;
-        let failed = |error| self.failed("write", name, &error);
+    async fn write(&self, name: &str, bytes: Bytes, if_exists: IfExists) -> io::Result<()> {
+        let full_name = self.full_name(name)?;
+        let failed = |error| self.operation_error("write", name, &error);
         self.create_subfolder_for(name).await.map_err(failed)?;
-        self.objects
-            .write(whole, bytes, existing)
+        self.backend
+            .write(full_name, bytes, if_exists)
             .await
             .map_err(failed)
     }
@@ -309,8 +313,8 @@ impl Place {
         let Some((subfolder, _)) = object.rsplit_once('/') else {
             return Ok(());
         };
-        self.objects
-            .create_subfolder(&self.whole_name(subfolder)?)
+        self.backend
+            .create_subfolder(&self.full_name(subfolder)?)
             .await
     }
 
@@ -322,58 +326,58 @@ impl Place {
 
     /// Deletes an object if it exists.
     pub async fn delete(&self, name: &str) -> io::Result<()> {
-        match self.objects.delete(self.whole_name(name)?).await {
+        match self.backend.delete(self.full_name(name)?).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(self.failed("delete", name, &error))
+                Err(self.operation_error("delete", name, &error))
             }
             _ => Ok(()),
         }
     }
 
-    /// All objects below a folder, sorted by name. The empty name stands for the whole place.
+    /// Lists all objects below a folder, sorted by name. An empty `folder` lists the whole storage.
     pub async fn list(&self, folder: &str) -> io::Result<Vec<Object>> {
-        let mut page = self.page(folder, None, usize::MAX).await?;
+        let mut page = self.list_page(folder, None, usize::MAX).await?;
         let mut objects = page.objects;
         while page.next.is_some() {
-            page = self.page(folder, page.next, usize::MAX).await?;
+            page = self.list_page(folder, page.next, usize::MAX).await?;
             objects.append(&mut page.objects);
         }
         objects.sort();
         Ok(objects)
     }
 
-    /// All objects by name, with one page of them in memory.
+    /// Streams all objects in name order, keeping one page in memory.
     pub fn objects(&self) -> impl Stream<Item = io::Result<Object>> {
         // The first page needs no token, and the state is `None` after the last.
         let pages = stream::try_unfold(Some(None), move |state| async move {
             let Some(token) = state else {
                 return io::Result::Ok(None);
             };
-            let page = self.page("", token, PAGE_LENGTH).await?;
+            let page = self.list_page("", token, PAGE_LENGTH).await?;
             let objects = stream::iter(page.objects.into_iter().map(Ok));
             Ok(Some((objects, page.next.map(Some))))
         });
         pages.try_flatten()
     }
 
-    async fn page(
+    async fn list_page(
         &self,
         folder: &str,
         token: Option<String>,
         max_objects: usize,
     ) -> io::Result<Page> {
-        let whole = if folder.is_empty() {
+        let full_name = if folder.is_empty() {
             self.prefix.to_string()
         } else {
-            self.whole_name(folder)? + "/"
+            self.full_name(folder)? + "/"
         };
         let request = PageRequest {
-            folder: whole,
+            folder: full_name,
             token,
             max_objects,
         };
-        let listed = self.objects.list(request).await;
-        let page = listed.map_err(|error| self.failed("list", folder, &error))?;
+        let listed = self.backend.list(request).await;
+        let page = listed.map_err(|error| self.operation_error("list", folder, &error))?;
         let relative = |object: Object| {
             let name = object.name.strip_prefix(&*self.prefix)?.to_owned();
             Some(Object { name, ..object })
@@ -382,7 +386,7 @@ impl Place {
         Ok(Page { objects, ..page })
     }
 
-    /// Runs work that needs the processor for long, away from the caller's runtime.
+    /// Runs CPU-heavy work on the storage's own threads, off the caller's runtime.
     pub(crate) async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -404,22 +408,25 @@ impl Place {
         }
     }
 
-    /// Refuses a name that would lead out of the place.
-    fn whole_name(&self, name: &str) -> io::Result<String> {
-        let whole = format!("{}{name}", self.prefix);
-        if whole.split('/').any(|part| matches!(part, "" | "." | "..")) {
+    /// Prepends the prefix to a name. Refuses a name that could escape from the storage's root.
+    fn full_name(&self, name: &str) -> io::Result<String> {
+        let full_name = format!("{}{name}", self.prefix);
+        if full_name
+            .split('/')
+            .any(|part| matches!(part, "" | "." | ".."))
+        {
             let text = format!("{self}/{name}: no part of a name may be empty, `.` or `..`");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        Ok(whole)
+        Ok(full_name)
     }
 
-    pub(crate) fn damaged(&self, name: &str, how: &str) -> io::Error {
+    pub(crate) fn corruption_error(&self, name: &str, how: &str) -> io::Error {
         let text = format!("{self}/{name} is damaged: {how}. Put the object back from a copy");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 
-    fn failed(&self, verb: &str, name: &str, error: &io::Error) -> io::Error {
+    fn operation_error(&self, verb: &str, name: &str, error: &io::Error) -> io::Error {
         io::Error::new(
             error.kind(),
             format!("cannot {verb} {self}/{name}: {error}"),

@@ -1,9 +1,9 @@
-//! The queue offsets of a topic whose messages are counted as lost.
+//! The set of queue offsets whose messages an archived topic has recorded as lost. Readers skip these offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Further ranges are not kept, so that a note stays a small object.
+/// Maximum number of ranges. Further ones are discarded, so that the topic's manifest, which stores them, stays small.
 const MAX_RANGES: usize = 5_000;
 
 /// Consecutive offsets of one queue.
@@ -23,12 +23,12 @@ impl QueueRange {
     }
 }
 
-/// The ranges of each queue. They neither overlap nor touch.
+/// Sorted ranges of lost offsets, by queue id. The ranges of a queue neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses(BTreeMap<i32, Vec<Range<i64>>>);
 
 impl Losses {
-    /// Adds offsets.
+    /// Marks a range as lost, merging it with its neighbours. Does nothing once `MAX_RANGES` is reached.
     pub fn insert(&mut self, range: QueueRange) {
         let QueueRange {
             queue_id,
@@ -38,24 +38,24 @@ impl Losses {
             return;
         }
         let ranges = self.0.entry(queue_id).or_default();
-        let first = ranges.partition_point(|known| known.end < offsets.start);
-        let end = ranges.partition_point(|known| known.start <= offsets.end);
-        for known in ranges.drain(first..end) {
-            offsets = offsets.start.min(known.start)..offsets.end.max(known.end);
+        let first = ranges.partition_point(|lost_range| lost_range.end < offsets.start);
+        let end = ranges.partition_point(|lost_range| lost_range.start <= offsets.end);
+        for lost_range in ranges.drain(first..end) {
+            offsets = offsets.start.min(lost_range.start)..offsets.end.max(lost_range.end);
         }
         ranges.insert(first, offsets);
     }
 
-    /// Takes offsets out.
+    /// Marks a range as no longer lost.
     pub fn remove(&mut self, range: &QueueRange) {
         let QueueRange {
             queue_id,
             offsets: Range { start, end },
         } = *range;
-        for known in self.0.remove(&queue_id).unwrap_or_default() {
+        for lost_range in self.0.remove(&queue_id).unwrap_or_default() {
             for offsets in [
-                known.start..known.end.min(start),
-                known.start.max(end)..known.end,
+                lost_range.start..lost_range.end.min(start),
+                lost_range.start.max(end)..lost_range.end,
             ] {
                 self.insert(QueueRange { queue_id, offsets });
             }
@@ -65,24 +65,24 @@ impl Losses {
     /// All ranges, in order.
     pub fn ranges(&self) -> impl Iterator<Item = QueueRange> {
         self.0.keys().flat_map(|&queue_id| {
-            self.of(queue_id)
+            self.ranges_of(queue_id)
                 .map(move |offsets| QueueRange { queue_id, offsets })
         })
     }
 
     /// The parts of these offsets that are lost.
     pub fn within(&self, queue_id: i32, offsets: Range<i64>) -> impl Iterator<Item = QueueRange> {
-        self.of(queue_id)
-            .map(move |known| QueueRange {
+        self.ranges_of(queue_id)
+            .map(move |lost_range| QueueRange {
                 queue_id,
-                offsets: known.start.max(offsets.start)..known.end.min(offsets.end),
+                offsets: lost_range.start.max(offsets.start)..lost_range.end.min(offsets.end),
             })
             .filter(|part| part.count() > 0)
     }
 
     /// How many of these offsets are not lost.
     #[must_use]
-    pub fn count_others(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
+    pub fn count_not_lost(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
         let all = (offsets.end - offsets.start).max(0);
         all - self
             .within(queue_id, offsets)
@@ -92,13 +92,13 @@ impl Losses {
 
     /// The first offset from this one on that is not lost.
     #[must_use]
-    pub fn skip(&self, queue_id: i32, offset: i64) -> i64 {
-        self.of(queue_id)
-            .find(|known| known.contains(&offset))
-            .map_or(offset, |known| known.end)
+    pub fn skip_lost(&self, queue_id: i32, offset: i64) -> i64 {
+        self.ranges_of(queue_id)
+            .find(|lost_range| lost_range.contains(&offset))
+            .map_or(offset, |lost_range| lost_range.end)
     }
 
-    fn of(&self, queue_id: i32) -> impl Iterator<Item = Range<i64>> {
+    fn ranges_of(&self, queue_id: i32) -> impl Iterator<Item = Range<i64>> {
         self.0.get(&queue_id).into_iter().flatten().cloned()
     }
 }

@@ -1,4 +1,5 @@
-//! Lists the files below a folder in the order of their names. It follows symbolic links, as reads do.
+//! Paginated listing for the archive's file system backend: lists the files below a folder in name order. Symbolic
+//! links are followed, as they are by reads.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,7 @@ use std::{fs, io};
 
 use super::{Object, Page, PageRequest};
 
-pub(super) fn page(root: &Path, request: &PageRequest) -> io::Result<Page> {
+pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let mut walk = Walk {
         root,
         after: request.token.as_deref().unwrap_or_default(),
@@ -18,7 +19,7 @@ pub(super) fn page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let next = walk.last_if_full().map(str::to_owned);
     let mut objects = Vec::new();
     for name in walk.names {
-        if let Some(metadata) = target(&root.join(&name))? {
+        if let Some(metadata) = target_metadata(&root.join(&name))? {
             let length = metadata.len();
             objects.push(Object { name, length });
         }
@@ -26,11 +27,12 @@ pub(super) fn page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     Ok(Page { objects, next })
 }
 
+/// A recursive walk that collects the lowest `max_names` file names that sort after `after`.
 struct Walk<'a> {
     root: &'a Path,
     after: &'a str,
     max_names: usize,
-    /// The lowest ones so far.
+    /// The lowest names found so far.
     names: BTreeSet<String>,
     /// The real paths of the folders that are being visited. A link to one of them is a loop.
     ancestors: Vec<PathBuf>,
@@ -39,7 +41,7 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn visit(&mut self, folder: &str) -> io::Result<()> {
         let path = self.root.join(folder);
-        if !self.reaches_page(folder) || target(&path)?.is_none() {
+        if !self.may_be_on_page(folder) || target_metadata(&path)?.is_none() {
             return Ok(());
         }
         let real = path.canonicalize()?;
@@ -47,8 +49,8 @@ impl Walk<'_> {
             return Ok(());
         }
         self.ancestors.push(real);
-        let named = |error| io::Error::other(format!("{}: {error}", path.display()));
-        for entry in fs::read_dir(&path).map_err(named)? {
+        let with_path = |error| io::Error::other(format!("{}: {error}", path.display()));
+        for entry in fs::read_dir(&path).map_err(with_path)? {
             let entry = entry?;
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if !is_folder(&entry)? {
@@ -62,10 +64,10 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether a name with this beginning can be on the page.
-    fn reaches_page(&self, start: &str) -> bool {
-        (start > self.after || self.after.starts_with(start))
-            && self.last_if_full().is_none_or(|last| start < last)
+    /// Whether a name with this prefix can belong on the page.
+    fn may_be_on_page(&self, prefix: &str) -> bool {
+        (prefix > self.after || self.after.starts_with(prefix))
+            && self.last_if_full().is_none_or(|last| prefix < last)
     }
 
     fn add(&mut self, name: String) {
@@ -86,12 +88,13 @@ impl Walk<'_> {
 fn is_folder(entry: &fs::DirEntry) -> io::Result<bool> {
     match entry.file_type() {
         Ok(kind) if !kind.is_symlink() => Ok(kind.is_dir()),
-        _ => Ok(target(&entry.path())?.is_some_and(|target| target.is_dir())),
+        _ => Ok(target_metadata(&entry.path())?.is_some_and(|target| target.is_dir())),
     }
 }
 
-/// What a path leads to. A broken link is an error, because the objects behind it would pass for deleted.
-fn target(path: &Path) -> io::Result<Option<fs::Metadata>> {
+/// The metadata of a path after following links, or `None` if it does not exist. A broken link is an error, because the
+/// objects behind it would appear to be deleted.
+fn target_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         metadata => return metadata.map(Some),

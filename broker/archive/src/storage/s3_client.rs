@@ -1,4 +1,4 @@
-//! Makes the S3 client from the variables `AWS_…`.
+//! Builds the S3 client for archives and backups from the `AWS_…` environment variables, and validates them.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientConfigKey, ClientOptions, Error, RetryConfig};
 
-/// The limit for one request. The parts of a backup that are under way at once get through in it at 140 kB/s.
-const TIMEOUT: &str = "120s";
+/// Default timeout of one request. It lets the concurrent uploads of a backup finish over a link of 140 kB/s.
+const DEFAULT_TIMEOUT: &str = "120s";
 
 /// `AWS_TIMEOUT`, read as the client reads it.
 pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
@@ -20,9 +20,9 @@ pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
     }
 }
 
-/// The error names the setting that is wrong.
+/// Builds the client for a bucket. An error names the setting that is wrong.
 pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
-    // The HTTP client has no ciphers of its own. If this fails, it has them already.
+    // The HTTP client needs a process-wide TLS crypto provider. An error means that one is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         max_retries: 2,
@@ -35,42 +35,51 @@ pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
         .with_disable_bulk_delete(true)
         .with_http_connector(Connector);
     if std::env::var_os("AWS_TIMEOUT").is_none() {
-        builder = builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), TIMEOUT);
+        builder = builder.with_config(
+            AmazonS3ConfigKey::Client(ClientConfigKey::Timeout),
+            DEFAULT_TIMEOUT,
+        );
     }
     check_settings(&builder)?;
     builder.build().map_err(|error| error.to_string())
 }
 
-/// The client panics on a setting that does not fit into a URL or a header.
+/// Rejects settings that are invalid in a URL or an HTTP header, because the client would panic on them.
 fn check_settings(builder: &AmazonS3Builder) -> Result<(), String> {
-    let in_url = |value: &str| {
-        let fits = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
-        value.chars().all(fits)
+    let is_url_safe = |value: &str| {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
+        value.chars().all(is_valid)
     };
-    let in_header = |value: &str| !value.contains(char::is_control);
+    let is_header_safe = |value: &str| !value.contains(char::is_control);
     let is_url = |value: &str| {
         value.starts_with("http")
             && value.contains("://")
             && value.chars().all(|c| c.is_ascii_graphic())
             && reqwest::Url::parse(value).is_ok()
     };
-    let check = |key, fits: fn(&str) -> bool, fault: &str| match builder.get_config_value(&key) {
-        Some(value) if !fits(&value) => Err(fault.to_owned()),
-        _ => Ok(()),
-    };
-    let no_url = "AWS_ENDPOINT must be a URL such as https://HOST:PORT";
-    check(AmazonS3ConfigKey::Endpoint, is_url, no_url)?;
-    check(AmazonS3ConfigKey::S3Endpoint, is_url, no_url)?;
-    let no_bucket = "the name of a bucket has only letters, digits, `-`, `.` and `_`";
-    check(AmazonS3ConfigKey::Bucket, in_url, no_bucket)?;
-    let no_region = "AWS_REGION must be a name such as us-east-1";
-    check(AmazonS3ConfigKey::Region, in_url, no_region)?;
-    let line_end = "AWS_ACCESS_KEY_ID or AWS_SESSION_TOKEN has a line end in it: remove that";
-    check(AmazonS3ConfigKey::AccessKeyId, in_header, line_end)?;
-    check(AmazonS3ConfigKey::Token, in_header, line_end)
+    let check =
+        |key, is_valid: fn(&str) -> bool, message: &str| match builder.get_config_value(&key) {
+            Some(value) if !is_valid(&value) => Err(message.to_owned()),
+            _ => Ok(()),
+        };
+    let endpoint_error = "AWS_ENDPOINT must be a URL such as https://HOST:PORT";
+    check(AmazonS3ConfigKey::Endpoint, is_url, endpoint_error)?;
+    check(AmazonS3ConfigKey::S3Endpoint, is_url, endpoint_error)?;
+    let bucket_error = "the name of a bucket has only letters, digits, `-`, `.` and `_`";
+    check(AmazonS3ConfigKey::Bucket, is_url_safe, bucket_error)?;
+    let region_error = "AWS_REGION must be a name such as us-east-1";
+    check(AmazonS3ConfigKey::Region, is_url_safe, region_error)?;
+    let newline_error = "AWS_ACCESS_KEY_ID or AWS_SESSION_TOKEN has a line end in it: remove that";
+    check(
+        AmazonS3ConfigKey::AccessKeyId,
+        is_header_safe,
+        newline_error,
+    )?;
+    check(AmazonS3ConfigKey::Token, is_header_safe, newline_error)
 }
 
-/// Trusts the authorities of the system. If it has none, as in the image, it trusts those of Mozilla's list.
+/// Trusts the system's certificate authorities. If the system has none, as in the container image, falls back to
+/// Mozilla's root certificates.
 #[derive(Debug)]
 struct Connector;
 

@@ -1,7 +1,8 @@
-//! A topic's note: an object with what its segments do not say. `README.md` has the format.
+//! A topic's manifest: a small text object, stored beside the topic's segments (the objects that hold its messages),
+//! with the topic's settings, low watermark and lost offsets. `README.md` has the format.
 
-mod floor;
 mod losses;
+mod low_watermark;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -11,59 +12,62 @@ use std::time::Duration;
 
 use minimq_protocol::body::FullTopic;
 
-pub use self::floor::Floor;
 pub use self::losses::{Losses, QueueRange};
+pub use self::low_watermark::LowWatermark;
 use crate::segment::Segment;
 
-/// No topic has a dot in its name.
-const ENDING: &str = ".topic";
-const HEADING: &str = "mini-MQ topic 1\n";
+/// Suffix of a manifest's name. It cannot clash with a topic's folder, because topic names have no dot.
+const NAME_SUFFIX: &str = ".topic";
+const HEADER_LINE: &str = "mini-MQ topic 1\n";
 
-/// With it, the archive alone can restore a topic.
+/// The metadata that is needed, in addition to the segments, to restore a topic from the archive alone.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Note {
-    /// `None`: the topic is deleted.
+pub struct TopicManifest {
+    /// The topic's configuration, or `None` if the topic is deleted.
     pub settings: Option<FullTopic>,
-    /// 0: it is not archived any more.
+    /// Retention time in hours, or 0 if the topic is no longer archived.
     pub hours: i64,
-    /// Where the topic begins.
-    pub floor: Floor,
-    /// The part of the floor that cannot be lowered.
-    pub purged: Floor,
+    /// Messages below this point have expired or were purged.
+    pub low_watermark: LowWatermark,
+    /// The part of the low watermark that is due to purges. Unlike expiry, a purge cannot be undone.
+    pub purged: LowWatermark,
     /// Segments that end at or below this log offset are gone for good, even if their objects exist.
     pub gone_below: i64,
     /// The archived offsets, by queue id.
     pub queues: BTreeMap<i32, Range<i64>>,
-    /// The first and the last segment above the floor. Only the loss of one between them shows in its neighbours.
-    pub outer: Vec<Segment>,
+    /// The first and the last segment above the low watermark. They are recorded because their loss, unlike that of a
+    /// segment between them, leaves no visible gap.
+    pub boundary_segments: Vec<Segment>,
     /// Messages below this log offset are not uploaded any more.
     pub skipped_to: i64,
     /// How many messages are counted as lost.
     pub lost: i64,
-    /// Their offsets.
+    /// The queue offsets of the lost messages.
     pub losses: Losses,
-    /// For how long the segments up to each log offset have been expired, at least.
+    /// Progress of the grace period before deletion: maps a log offset to the minimum time for which the segments up to
+    /// it have been expired.
     pub expired: BTreeMap<i64, Duration>,
-    /// The marks of the segments that an adoption has left behind, each with the log offset at which the list ended.
+    /// The previous owner's segments that a broker left unused when it took the archive over. Maps each upload id to
+    /// the log offset at which that broker's segment list ended.
     pub abandoned: BTreeMap<u64, i64>,
 }
 
-impl Note {
-    /// The name of a topic's note.
+impl TopicManifest {
+    /// The object name of a topic's manifest.
     #[must_use]
     pub fn name(topic: &str) -> String {
-        format!("{topic}{ENDING}")
+        format!("{topic}{NAME_SUFFIX}")
     }
 
-    /// The reverse of [`Note::name`].
+    /// The topic of a manifest's object name, or `None` for any other name.
     #[must_use]
     pub fn topic_of(name: &str) -> Option<&str> {
-        name.strip_suffix(ENDING)
+        name.strip_suffix(NAME_SUFFIX)
     }
 
-    /// The text of the object.
+    /// Encodes the manifest as lines of text, followed by a CRC-32 line.
     pub fn encode(&self) -> Result<String, fmt::Error> {
-        let mut text = HEADING.to_owned();
+        let mut text = HEADER_LINE.to_owned();
         if let Some(settings) = &self.settings {
             writeln!(
                 text,
@@ -73,9 +77,13 @@ impl Note {
         }
         writeln!(text, "hours {}\ngone {}", self.hours, self.gone_below)?;
         writeln!(text, "lost {} {}", self.lost, self.skipped_to)?;
-        for (name, floor) in [("floor", &self.floor), ("purged", &self.purged)] {
-            writeln!(text, "{name} {} {}", floor.below, floor.before_ms)?;
-            for (queue_id, first) in &floor.firsts {
+        for (name, low_watermark) in [("floor", &self.low_watermark), ("purged", &self.purged)] {
+            writeln!(
+                text,
+                "{name} {} {}",
+                low_watermark.below, low_watermark.before_ms
+            )?;
+            for (queue_id, first) in &low_watermark.first_offsets {
                 writeln!(text, "{name}-queue {queue_id} {first}")?;
             }
         }
@@ -87,7 +95,7 @@ impl Note {
             last_ms,
             length,
             index_length,
-        } in &self.outer
+        } in &self.boundary_segments
         {
             writeln!(
                 text,
@@ -114,7 +122,7 @@ impl Note {
         Ok(format!("{text}sum {sum}\n"))
     }
 
-    /// `None` if it is damaged.
+    /// Parses an encoded manifest. Returns `None` if it is corrupt.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
@@ -125,34 +133,45 @@ impl Note {
         if sum.trim().parse() != Ok(crc32fast::hash(text.as_bytes())) {
             return None;
         }
-        let mut note = Self::default();
-        for line in text.strip_prefix(HEADING)?.lines() {
+        let mut manifest = Self::default();
+        for line in text.strip_prefix(HEADER_LINE)?.lines() {
             let (name, rest) = line.split_once(' ')?;
             match name {
-                "settings" => note.settings = Some(FullTopic::from_json(rest.as_bytes()).ok()?),
-                "hours" => note.hours = rest.parse().ok()?,
-                "gone" => note.gone_below = rest.parse().ok()?,
-                "lost" => (note.lost, note.skipped_to) = pair(rest)?,
-                "floor" => (note.floor.below, note.floor.before_ms) = pair(rest)?,
-                "purged" => (note.purged.below, note.purged.before_ms) = pair(rest)?,
-                "floor-queue" => note.floor.firsts.extend([pair::<i32, i64>(rest)?]),
-                "purged-queue" => note.purged.firsts.extend([pair::<i32, i64>(rest)?]),
-                "segment" => note.outer.push(parse_segment(rest)?),
+                "settings" => manifest.settings = Some(FullTopic::from_json(rest.as_bytes()).ok()?),
+                "hours" => manifest.hours = rest.parse().ok()?,
+                "gone" => manifest.gone_below = rest.parse().ok()?,
+                "lost" => (manifest.lost, manifest.skipped_to) = pair(rest)?,
+                "floor" => {
+                    (
+                        manifest.low_watermark.below,
+                        manifest.low_watermark.before_ms,
+                    ) = pair(rest)?
+                }
+                "purged" => (manifest.purged.below, manifest.purged.before_ms) = pair(rest)?,
+                "floor-queue" => manifest
+                    .low_watermark
+                    .first_offsets
+                    .extend([pair::<i32, i64>(rest)?]),
+                "purged-queue" => manifest
+                    .purged
+                    .first_offsets
+                    .extend([pair::<i32, i64>(rest)?]),
+                "segment" => manifest.boundary_segments.push(parse_segment(rest)?),
                 "queue" => {
                     let range = parse_range(rest)?;
-                    note.queues.insert(range.queue_id, range.offsets);
+                    manifest.queues.insert(range.queue_id, range.offsets);
                 }
-                "lost-queue" => note.losses.insert(parse_range(rest)?),
-                "abandoned" => note.abandoned.extend([pair::<u64, i64>(rest)?]),
+                "lost-queue" => manifest.losses.insert(parse_range(rest)?),
+                "abandoned" => manifest.abandoned.extend([pair::<u64, i64>(rest)?]),
                 "expired" => {
                     let (below, ms) = pair(rest)?;
-                    note.expired.insert(below, Duration::from_millis(ms));
+                    manifest.expired.insert(below, Duration::from_millis(ms));
                 }
                 // A later release may add lines.
                 _ => {}
             }
         }
-        Some(note)
+        Some(manifest)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Objects in S3.
+//! The S3 backend for archives and backups: reads, conditional writes, multipart uploads and listings, with retries for
+//! command-line tools.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -15,15 +16,15 @@ use object_store::{Error, MultipartId, ObjectStore, ObjectStoreExt, PutMode, Upd
 
 use super::threads::Threads;
 use super::{
-    Answer, Existing, Found, Object, Objects, Page, PageRequest, Parts, Purpose, Stored, s3_client,
-    s3_error,
+    Backend, IfExists, IoFuture, MultipartUpload, Object, ObjectLookup, Page, PageRequest, Purpose,
+    StoredObject, s3_client, s3_error,
 };
 
-/// How long a tool repeats a request while S3 is busy or away.
+/// How long a command-line tool retries a request while S3 is busy or unreachable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(8);
-const WITHOUT_CONDITIONS: &str = "If it has no conditional writes, set AWS_CONDITIONAL_PUT=disabled, and never let two writers use this path at once";
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
+const CONDITIONAL_PUT_HINT: &str = "If it has no conditional writes, set AWS_CONDITIONAL_PUT=disabled, and never let two writers use this path at once";
 
 #[derive(Clone)]
 pub(super) struct Bucket {
@@ -33,7 +34,7 @@ pub(super) struct Bucket {
     prefix: String,
     purpose: Purpose,
     timeout: Option<Duration>,
-    /// Until then, a connection that fails points to a wrong setting, which no waiting mends.
+    /// Whether S3 has ever answered. Before that, a failed connection suggests a wrong setting, so it is not retried.
     has_answered: Arc<AtomicBool>,
     threads: Arc<Threads>,
 }
@@ -60,7 +61,7 @@ impl Bucket {
         })
     }
 
-    /// Sends a request about an object, from the threads of the place.
+    /// Runs a request for the object `name` on the storage's own threads, retrying with exponential backoff.
     async fn request<T, F>(
         &self,
         name: String,
@@ -72,33 +73,36 @@ impl Bucket {
     {
         // `Path::from` would encode the `%` of a topic's name.
         let path = Path::parse(format!("{}{name}", self.prefix)).map_err(io::Error::other)?;
-        let begun = Instant::now();
-        let mut pause = FIRST_PAUSE;
+        let started = Instant::now();
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             let attempt = send.clone()(self.client.clone(), path.clone());
             let answer = self.threads.run(attempt).await?;
-            if !answer.as_ref().is_err_and(s3_error::is_unanswered) {
+            if !answer.as_ref().is_err_and(s3_error::is_connection_error) {
                 self.has_answered.store(true, Ordering::Relaxed);
             }
             match answer {
                 Ok(answer) => return Ok(answer),
-                Err(error) if self.retries(&error) && begun.elapsed() < RETRY_TIMEOUT => {}
+                Err(error) if self.should_retry(&error) && started.elapsed() < RETRY_TIMEOUT => {}
                 Err(error) => return Err(s3_error::explain(&error, &self.name, self.purpose)),
             }
-            tokio::time::sleep(pause).await;
-            pause = MAX_PAUSE.min(pause * 2);
+            tokio::time::sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }
 
-    /// The client's own retries would wait as long for a wrong endpoint, and leave out a conditional write whose connection breaks.
-    fn retries(&self, error: &Error) -> bool {
-        let is_away = s3_error::is_unanswered(error) && self.has_answered.load(Ordering::Relaxed);
-        self.purpose != Purpose::Archive && (is_away || s3_error::is_busy(error))
+    /// Whether to retry after an error. Never for a broker's archive, since the broker retries by itself. The S3
+    /// client's built-in retries would not do: they wait just as long for a wrong endpoint, and skip a conditional
+    /// write whose connection breaks.
+    fn should_retry(&self, error: &Error) -> bool {
+        let is_outage =
+            s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);
+        self.purpose != Purpose::Archive && (is_outage || s3_error::is_busy(error))
     }
 }
 
-impl Objects for Bucket {
-    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
+impl Backend for Bucket {
+    fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes> {
         Box::pin(self.request(name, |client, path| async move {
             match client.get_range(&path, range).await {
                 // The object ends before the range.
@@ -108,55 +112,55 @@ impl Objects for Bucket {
         }))
     }
 
-    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup> {
         Box::pin(self.request(name, |client, path| async move {
             let answer = client.get(&path).await?;
             if !lengths.contains(&answer.meta.size) {
-                return Ok(Found::OtherLength(answer.meta.size));
+                return Ok(ObjectLookup::UnexpectedLength(answer.meta.size));
             }
             let e_tag = answer.meta.e_tag.clone();
             let bytes = answer.bytes().await?;
-            Ok(Found::Whole(Stored { bytes, e_tag }))
+            Ok(ObjectLookup::Whole(StoredObject { bytes, e_tag }))
         }))
     }
 
-    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
-        let is_conditional = existing != Existing::Replace;
-        let written = self.request(name, |client, path| put(client, path, bytes, existing));
+    fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()> {
+        let is_conditional = if_exists != IfExists::Replace;
+        let written = self.request(name, |client, path| put(client, path, bytes, if_exists));
         Box::pin(async move {
             match written.await {
                 Err(error) if is_conditional && error.kind() == io::ErrorKind::Unsupported => {
-                    Err(io::Error::other(format!("{error}. {WITHOUT_CONDITIONS}")))
+                    Err(io::Error::other(format!("{error}. {CONDITIONAL_PUT_HINT}")))
                 }
                 written => written,
             }
         })
     }
 
-    fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
+    fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>> {
         Box::pin(async move {
-            let begun = self.request(name.clone(), |client, path| async move {
+            let started = self.request(name.clone(), |client, path| async move {
                 client.create_multipart(&path).await
             });
             let parts = Multipart {
-                id: begun.await?,
+                id: started.await?,
                 bucket: self.clone(),
                 name,
                 parts: Vec::new(),
                 is_finished: false,
             };
-            Ok(Box::new(parts) as Box<dyn Parts>)
+            Ok(Box::new(parts) as Box<dyn MultipartUpload>)
         })
     }
 
-    fn delete(&self, name: String) -> Answer<'_, ()> {
+    fn delete(&self, name: String) -> IoFuture<'_, ()> {
         Box::pin(self.request(
             name,
             |client, path| async move { client.delete(&path).await },
         ))
     }
 
-    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
+    fn list(&self, request: PageRequest) -> IoFuture<'_, Page> {
         let prefix = self.prefix.clone();
         let folder = format!("{prefix}{}", request.folder);
         let options = PaginatedListOptions {
@@ -184,11 +188,11 @@ impl Objects for Bucket {
     }
 }
 
-async fn put(client: AmazonS3, path: Path, bytes: Bytes, existing: Existing) -> Result<(), Error> {
-    let mode = match existing.clone() {
-        Existing::Replace => PutMode::Overwrite,
-        Existing::Keep => PutMode::Create,
-        Existing::ReplaceVersion(e_tag) => PutMode::Update(UpdateVersion {
+async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) -> Result<(), Error> {
+    let mode = match if_exists.clone() {
+        IfExists::Replace => PutMode::Overwrite,
+        IfExists::Keep => PutMode::Create,
+        IfExists::ReplaceVersion(e_tag) => PutMode::Update(UpdateVersion {
             e_tag,
             version: None,
         }),
@@ -201,7 +205,7 @@ async fn put(client: AmazonS3, path: Path, bytes: Bytes, existing: Existing) -> 
         Err(Error::NotImplemented { .. }) => {}
         written => return written.map(drop),
     }
-    if existing == Existing::Keep {
+    if if_exists == IfExists::Keep {
         match client.head(&path).await {
             Err(Error::NotFound { .. }) => {}
             Err(error) => return Err(error),
@@ -224,8 +228,8 @@ struct Multipart {
     is_finished: bool,
 }
 
-impl Parts for Multipart {
-    fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()> {
+impl MultipartUpload for Multipart {
+    fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()> {
         let id = self.id.clone();
         let number = self.parts.len();
         Box::pin(async move {
@@ -241,7 +245,7 @@ impl Parts for Multipart {
         })
     }
 
-    fn finish(&mut self) -> Answer<'_, ()> {
+    fn finish(&mut self) -> IoFuture<'_, ()> {
         let id = self.id.clone();
         let parts = self.parts.clone();
         Box::pin(async move {
@@ -258,7 +262,7 @@ impl Parts for Multipart {
 }
 
 impl Drop for Multipart {
-    /// S3 charges for the parts of an unfinished upload, and no listing of objects shows them.
+    /// Aborts an unfinished upload: S3 charges for its parts, and no object listing shows them.
     fn drop(&mut self) {
         if self.is_finished {
             return;

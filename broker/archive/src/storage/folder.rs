@@ -1,4 +1,5 @@
-//! Objects as the files of a folder.
+//! The file system backend for archives and backups: each object is a file below a root folder. A write goes to a
+//! temporary file, which is fsynced and then linked or renamed to its final name, so an object appears atomically.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,9 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::threads::Threads;
-use super::{Answer, Existing, Found, Objects, Page, PageRequest, Parts, Stored, folder_listing};
+use super::{
+    Backend, IfExists, IoFuture, MultipartUpload, ObjectLookup, Page, PageRequest, StoredObject,
+    folder_listing,
+};
 
-/// Makes a folder and those above it, durably. Only their owner may read the messages.
+/// Creates a folder and its missing ancestors durably, with mode 0700 so that only the owner can read the messages.
 pub fn create(folder: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<_> = folder.ancestors().take_while(is_missing).collect();
@@ -22,21 +26,21 @@ pub fn create(folder: &Path) -> io::Result<()> {
             Err(io::ErrorKind::NotADirectory.into())
         }
         Err(error) => Err(error),
-        Ok(()) => missing.into_iter().try_for_each(sync_name),
+        Ok(()) => missing.into_iter().try_for_each(sync_parent_folder),
     }
 }
 
-/// Makes a folder durably, but none above it.
+/// Creates a folder durably. Fails if its parent is missing.
 fn create_subfolder(folder: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         made => made
-            .and_then(|()| sync_name(folder))
+            .and_then(|()| sync_parent_folder(folder))
             .map_err(explain_missing_folder),
     }
 }
 
-/// With the kind `NotFound`, a missing folder would pass for a lost object.
+/// Replaces a `NotFound` error, since callers would mistake a missing folder for a lost object.
 fn explain_missing_folder(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -46,25 +50,25 @@ fn explain_missing_folder(error: io::Error) -> io::Error {
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn parent_folder(path: &Path) -> &Path {
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
 
-fn sync_name(path: &Path) -> io::Result<()> {
-    File::open(folder_of(path))?.sync_all()
+fn sync_parent_folder(path: &Path) -> io::Result<()> {
+    File::open(parent_folder(path))?.sync_all()
 }
 
-/// A file that does not have its name yet.
-struct Unfinished {
+/// A file that is being written at `temporary`, and moves to `path` when it is finished.
+struct TemporaryFile {
     path: PathBuf,
     temporary: PathBuf,
     file: File,
 }
 
-impl Unfinished {
+impl TemporaryFile {
     /// The temporary name is random: the members of a broker set share the folder, and may write the same object at once.
     fn create(path: PathBuf) -> io::Result<Self> {
         let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
@@ -76,7 +80,8 @@ impl Unfinished {
         })
     }
 
-    /// Flushes each part, because the flush of a whole segment would hold up that of a log on the same disk.
+    /// Appends a part and fsyncs it. One fsync of a whole segment would stall the fsyncs of a commit log on the same
+    /// disk.
     fn append(&mut self, part: &[impl AsRef<[u8]>]) -> io::Result<()> {
         for bytes in part {
             self.file.write_all(bytes.as_ref())?;
@@ -84,14 +89,15 @@ impl Unfinished {
         self.file.sync_data()
     }
 
-    fn finish(self, existing: Existing) -> io::Result<()> {
-        self.take_name(existing)
-            .and_then(|()| sync_name(&self.path))
+    fn finish(self, if_exists: IfExists) -> io::Result<()> {
+        self.publish(if_exists)
+            .and_then(|()| sync_parent_folder(&self.path))
             .map_err(explain_missing_folder)
     }
 
-    fn take_name(&self, existing: Existing) -> io::Result<()> {
-        if existing == Existing::Keep {
+    /// Gives the file its final name. Unlike a rename, a hard link fails if that name exists.
+    fn publish(&self, if_exists: IfExists) -> io::Result<()> {
+        if if_exists == IfExists::Keep {
             match fs::hard_link(&self.temporary, &self.path) {
                 Ok(()) => return Ok(()),
                 Err(_) if self.path.try_exists()? => {
@@ -105,7 +111,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.temporary);
     }
@@ -122,69 +128,69 @@ impl Folder {
     }
 }
 
-impl Objects for Folder {
-    fn create_folder(&self, name: &str) -> Answer<'_, ()> {
+impl Backend for Folder {
+    fn create_folder(&self, name: &str) -> IoFuture<'_, ()> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || create(&path)))
     }
 
-    fn create_subfolder(&self, name: &str) -> Answer<'_, ()> {
+    fn create_subfolder(&self, name: &str) -> IoFuture<'_, ()> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || create_subfolder(&path)))
     }
 
-    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
+    fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || read(&path, range)))
     }
 
-    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || {
             let length = file_length(&path)?;
             if !lengths.contains(&length) {
-                return Ok(Found::OtherLength(length));
+                return Ok(ObjectLookup::UnexpectedLength(length));
             }
             let bytes = read(&path, 0..*lengths.end())?;
-            Ok(Found::Whole(Stored { bytes, e_tag: None }))
+            Ok(ObjectLookup::Whole(StoredObject { bytes, e_tag: None }))
         }))
     }
 
-    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
+    fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || {
-            let mut unfinished = Unfinished::create(path)?;
-            unfinished.append(&[bytes])?;
-            unfinished.finish(existing)
+            let mut temporary_file = TemporaryFile::create(path)?;
+            temporary_file.append(&[bytes])?;
+            temporary_file.finish(if_exists)
         }))
     }
 
-    fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
+    fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>> {
         let path = self.root.join(name);
         let threads = self.threads.clone();
         Box::pin(self.threads.run_blocking(move || {
-            let file = Some(Unfinished::create(path)?);
-            Ok(Box::new(FileParts { file, threads }) as Box<dyn Parts>)
+            let file = Some(TemporaryFile::create(path)?);
+            Ok(Box::new(FileUpload { file, threads }) as Box<dyn MultipartUpload>)
         }))
     }
 
-    fn delete(&self, name: String) -> Answer<'_, ()> {
+    fn delete(&self, name: String) -> IoFuture<'_, ()> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || fs::remove_file(path)))
     }
 
-    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
+    fn list(&self, request: PageRequest) -> IoFuture<'_, Page> {
         let root = self.root.clone();
         Box::pin(
             self.threads
-                .run_blocking(move || folder_listing::page(&root, &request)),
+                .run_blocking(move || folder_listing::list_page(&root, &request)),
         )
     }
 }
 
 fn file_length(path: &Path) -> io::Result<u64> {
     let metadata = fs::metadata(path)?;
-    // A pipe would never open.
+    // Opening a named pipe would block forever.
     if !metadata.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
@@ -203,14 +209,14 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-struct FileParts {
-    /// `None` while another thread has it, and after a failure.
-    file: Option<Unfinished>,
+struct FileUpload {
+    /// `None` while a blocking thread is writing the file, and after a failure.
+    file: Option<TemporaryFile>,
     threads: Arc<Threads>,
 }
 
-impl Parts for FileParts {
-    fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()> {
+impl MultipartUpload for FileUpload {
+    fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()> {
         Box::pin(async move {
             let mut taken = self.take();
             let append = move || {
@@ -223,16 +229,16 @@ impl Parts for FileParts {
         })
     }
 
-    fn finish(&mut self) -> Answer<'_, ()> {
+    fn finish(&mut self) -> IoFuture<'_, ()> {
         let mut taken = self.take();
         Box::pin(self.threads.run_blocking(move || {
             let file = taken.file.take().ok_or(io::ErrorKind::BrokenPipe)?;
-            file.finish(Existing::Replace)
+            file.finish(IfExists::Replace)
         }))
     }
 }
 
-impl FileParts {
+impl FileUpload {
     fn take(&mut self) -> Self {
         Self {
             file: self.file.take(),
@@ -241,8 +247,9 @@ impl FileParts {
     }
 }
 
-impl Drop for FileParts {
-    /// An upload is often given up because the folder hangs, and then removing its file hangs too.
+impl Drop for FileUpload {
+    /// Removes the temporary file on a blocking thread. An upload is often cancelled because the file system hangs, and
+    /// then the removal hangs too.
     fn drop(&mut self) {
         if let Some(file) = self.file.take()
             && let Ok(handle) = self.threads.handle()

@@ -1,4 +1,4 @@
-//! A place in memory that fails and stalls on demand, for tests and the broker's simulation.
+//! An in-memory storage backend for the archive that fails and stalls on demand, for tests and the broker's simulation.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -10,27 +10,30 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Answer, Existing, Found, Object, Objects, Page, PageRequest, Parts, Stored};
+use super::{
+    Backend, IfExists, IoFuture, MultipartUpload, Object, ObjectLookup, Page, PageRequest,
+    StoredObject,
+};
 
-/// How a simulated place treats requests.
+/// How the simulated storage treats requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Condition {
-    /// They succeed at once.
+    /// Requests succeed at once.
     #[default]
     Working,
-    /// They fail, and change nothing.
+    /// Requests fail, and change nothing.
     Failing,
-    /// They wait until the condition changes.
+    /// Requests wait until the condition changes.
     Stalled,
-    /// Each takes this long, by tokio's clock.
+    /// Each request takes this long, by tokio's clock.
     Slow(Duration),
     /// Writes and deletions happen, but report a failure. Reads succeed.
     LosingAnswers,
-    /// Deletions, and reads of segments, lack the permission.
+    /// Deletions and range reads (of segments) fail with `PermissionDenied`.
     Denied,
 }
 
-/// The objects of a simulated place. Clones share them.
+/// The simulated backend. Clones share the same objects.
 #[derive(Clone, Default)]
 pub struct Simulated {
     state: Arc<Mutex<State>>,
@@ -55,13 +58,13 @@ impl fmt::Debug for Simulated {
 }
 
 impl Simulated {
-    /// Also applies to the requests that are stalled.
+    /// Sets the default condition. It also applies to requests that are currently stalled.
     pub fn set(&self, condition: Condition) {
         self.state.lock().condition = condition;
         self.changed.notify_waiters();
     }
 
-    /// Gives the objects whose names contain a text a condition of their own.
+    /// Overrides the condition for the objects whose names contain `part`.
     pub fn set_for(&self, part: &str, condition: Condition) {
         self.state
             .lock()
@@ -72,14 +75,14 @@ impl Simulated {
 
     fn condition_of(&self, name: &str) -> Condition {
         let state = self.state.lock();
-        let own = state
+        let overridden = state
             .object_conditions
             .iter()
             .find(|(part, _)| name.contains(*part));
-        own.map_or(state.condition, |(_, condition)| *condition)
+        overridden.map_or(state.condition, |(_, condition)| *condition)
     }
 
-    fn check_right(&self, name: &str) -> io::Result<()> {
+    fn check_permission(&self, name: &str) -> io::Result<()> {
         match self.condition_of(name) {
             Condition::Denied => Err(io::ErrorKind::PermissionDenied.into()),
             _ => Ok(()),
@@ -98,7 +101,7 @@ impl Simulated {
         self.state.lock().objects.keys().cloned().collect()
     }
 
-    /// An object, whatever the condition is.
+    /// Reads an object directly, ignoring the condition.
     #[must_use]
     pub fn object(&self, name: &str) -> Option<Bytes> {
         self.state.lock().objects.get(name).cloned()
@@ -125,7 +128,7 @@ impl Simulated {
         self.state.lock().has_stalled
     }
 
-    async fn request(&self, name: &str) -> io::Result<()> {
+    async fn apply_condition(&self, name: &str) -> io::Result<()> {
         loop {
             let changed = self.changed.notified();
             match self.condition_of(name) {
@@ -148,15 +151,15 @@ impl Simulated {
         }
     }
 
-    async fn change(
+    async fn write_or_delete(
         &self,
         name: String,
         bytes: Option<Bytes>,
-        existing: Existing,
+        if_exists: IfExists,
     ) -> io::Result<()> {
-        self.request(&name).await?;
+        self.apply_condition(&name).await?;
         let mut state = self.state.lock();
-        if existing == Existing::Keep && state.objects.contains_key(&name) {
+        if if_exists == IfExists::Keep && state.objects.contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         match bytes {
@@ -170,56 +173,56 @@ impl Simulated {
     }
 }
 
-impl Objects for Simulated {
-    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
+impl Backend for Simulated {
+    fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes> {
         self.state.lock().reads += 1;
         Box::pin(async move {
-            self.request(&name).await?;
-            self.check_right(&name)?;
+            self.apply_condition(&name).await?;
+            self.check_permission(&name)?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
             Ok(bytes.slice(range.start.min(length) as usize..range.end.min(length) as usize))
         })
     }
 
-    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup> {
         Box::pin(async move {
-            self.request(&name).await?;
+            self.apply_condition(&name).await?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
             if !lengths.contains(&length) {
-                return Ok(Found::OtherLength(length));
+                return Ok(ObjectLookup::UnexpectedLength(length));
             }
-            Ok(Found::Whole(Stored { bytes, e_tag: None }))
+            Ok(ObjectLookup::Whole(StoredObject { bytes, e_tag: None }))
         })
     }
 
-    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
-        Box::pin(self.change(name, Some(bytes), existing))
+    fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()> {
+        Box::pin(self.write_or_delete(name, Some(bytes), if_exists))
     }
 
-    fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
+    fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>> {
         Box::pin(async move {
-            self.request(&name).await?;
+            self.apply_condition(&name).await?;
             let parts = SimulatedParts {
-                place: self.clone(),
+                storage: self.clone(),
                 name,
                 pieces: Vec::new(),
             };
-            Ok(Box::new(parts) as Box<dyn Parts>)
+            Ok(Box::new(parts) as Box<dyn MultipartUpload>)
         })
     }
 
-    fn delete(&self, name: String) -> Answer<'_, ()> {
+    fn delete(&self, name: String) -> IoFuture<'_, ()> {
         Box::pin(async move {
-            self.check_right(&name)?;
-            self.change(name, None, Existing::Replace).await
+            self.check_permission(&name)?;
+            self.write_or_delete(name, None, IfExists::Replace).await
         })
     }
 
-    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
+    fn list(&self, request: PageRequest) -> IoFuture<'_, Page> {
         Box::pin(async move {
-            self.request(&request.folder).await?;
+            self.apply_condition(&request.folder).await?;
             let state = self.state.lock();
             let within = state
                 .objects
@@ -238,20 +241,20 @@ impl Objects for Simulated {
 }
 
 struct SimulatedParts {
-    place: Simulated,
+    storage: Simulated,
     name: String,
     pieces: Vec<Bytes>,
 }
 
-impl Parts for SimulatedParts {
-    fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()> {
+impl MultipartUpload for SimulatedParts {
+    fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()> {
         self.pieces.extend(part);
-        Box::pin(self.place.request(&self.name))
+        Box::pin(self.storage.apply_condition(&self.name))
     }
 
-    fn finish(&mut self) -> Answer<'_, ()> {
+    fn finish(&mut self) -> IoFuture<'_, ()> {
         let bytes = mem::take(&mut self.pieces).concat().into();
-        self.place
-            .write(self.name.clone(), bytes, Existing::Replace)
+        self.storage
+            .write(self.name.clone(), bytes, IfExists::Replace)
     }
 }
