@@ -18,10 +18,10 @@ mod segment;
 mod storage;
 
 pub use manifest::{Losses, LowWatermark, QueueRange, TopicManifest};
-pub use read::{Figures, Gap, KeyQuery, Reader, SpillSpace, Topic, is_loss};
+pub use read::{Gap, KeyQuery, Reader, ReaderStats, SpillSpace, Topic, is_missing_or_corrupt};
 pub use segment::scan;
 pub use segment::{
-    Block, Description, Entry, Segment, SegmentWriter, copy_beginning, describe, verify,
+    Block, Description, Entry, Segment, SegmentWriter, copy_prefix, describe, verify,
 };
 pub use storage::{
     Condition, Location, MISSING_BUCKET, Object, ObjectLookup, Purpose, Simulated, Storage,

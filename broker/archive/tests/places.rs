@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use minimq_archive::{Condition, Simulated, Storage, is_loss};
+use minimq_archive::{Condition, Simulated, Storage, is_missing_or_corrupt};
 
 async fn names(place: &Storage, folder: &str) -> Vec<String> {
     let objects = place.list(folder).await.unwrap();
@@ -71,7 +71,9 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
             place.upload("T/long").write(vec![0; 9 << 20].into()).await,
         ] {
             let error = outcome.unwrap_err();
-            assert!(!is_loss(&error) && error.to_string().contains("its folder is gone"));
+            assert!(
+                !is_missing_or_corrupt(&error) && error.to_string().contains("its folder is gone")
+            );
         }
         assert!(!moved.exists());
         std::fs::rename(&away, moved).unwrap();
@@ -135,7 +137,7 @@ async fn a_listing_follows_links_and_fails_at_a_broken_one() {
     std::fs::rename(path("disk"), path("unmounted")).unwrap();
     for inner in ["", "T"] {
         let error = place.list(inner).await.unwrap_err();
-        assert!(!is_loss(&error) && error.to_string().contains("T leads nowhere"));
+        assert!(!is_missing_or_corrupt(&error) && error.to_string().contains("T leads nowhere"));
     }
 }
 

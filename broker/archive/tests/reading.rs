@@ -67,7 +67,7 @@ async fn every_record_is_found_in_every_way_across_holes() {
             None
         );
         let found = reader
-            .with_key(scene.topic(), &query(&format!("id{number}"), 9))
+            .find_by_key(scene.topic(), &query(&format!("id{number}"), 9))
             .await;
         assert_eq!(found.unwrap(), Vec::from_iter(expected));
     }
@@ -95,7 +95,7 @@ async fn a_search_by_key_gives_the_newest_within_its_limits_and_reads_little() {
     let finds = async |query, numbers: &[i64]| {
         let expected = Vec::from_iter(numbers.iter().map(|number| scene.record(*number)));
         assert_eq!(
-            reader.with_key(scene.topic(), &query).await.unwrap(),
+            reader.find_by_key(scene.topic(), &query).await.unwrap(),
             expected
         );
     };
@@ -135,7 +135,7 @@ async fn a_flood_of_keys_does_not_grow_the_table_and_is_still_found() {
     assert_eq!(
         scene
             .reader()
-            .with_key(scene.topic(), &query("3210", 1))
+            .find_by_key(scene.topic(), &query("3210", 1))
             .await
             .unwrap(),
         records
@@ -158,14 +158,14 @@ async fn many_segments_cost_few_requests_and_a_search_by_key_names_its_limit() {
     assert!(scene.objects.reads() <= 12);
     assert_eq!(
         reader
-            .with_key(scene.topic(), &query("id6", 1))
+            .find_by_key(scene.topic(), &query("id6", 1))
             .await
             .unwrap()
             .len(),
         1
     );
     let error = reader
-        .with_key(scene.topic(), &query("id5", 1))
+        .find_by_key(scene.topic(), &query("id5", 1))
         .await
         .unwrap_err();
     assert!(error.to_string().ends_with("the end time 50"), "{error}");
@@ -175,7 +175,7 @@ async fn many_segments_cost_few_requests_and_a_search_by_key_names_its_limit() {
     };
     assert_eq!(
         reader
-            .with_key(scene.topic(), &earlier)
+            .find_by_key(scene.topic(), &earlier)
             .await
             .unwrap()
             .len(),
@@ -195,14 +195,11 @@ async fn an_outage_is_an_error_that_passes_and_cached_blocks_need_no_wait() {
         assert!(reader.record_at(scene.topic(), 0).await.is_err());
         assert!(
             reader
-                .with_key(scene.topic(), &query("all", 1))
+                .find_by_key(scene.topic(), &query("all", 1))
                 .await
                 .is_err()
         );
-        assert_eq!(
-            (reader.figures().requests, reader.figures().failures),
-            (1, 1)
-        );
+        assert_eq!((reader.stats().requests, reader.stats().failures), (1, 1));
         assert!(reader.failure().is_some());
         scene.objects.set(Condition::Working);
         advance(Duration::from_secs(1)).await;
@@ -276,7 +273,7 @@ async fn a_small_cache_keeps_its_size_and_no_block_is_read_twice() {
         .set(Condition::Slow(Duration::from_millis(30)));
     let reader = Reader::new(scene.place(), 4 << 20);
     join_all((0..4).map(|id| drain(&scene, &reader, id))).await;
-    let figures = reader.figures();
+    let figures = reader.stats();
     assert!(figures.cached_bytes <= (4 << 20) + 10_000, "{figures:?}");
     assert!(figures.read_bytes <= scene.segments.iter().map(|segment| segment.length).sum());
 }
@@ -361,7 +358,7 @@ async fn ten_times_the_queues_of_the_cache_are_downloaded_about_once_if_the_disk
             );
         }
         // There are 400 blocks.
-        assert_eq!(reader.figures().requests < 420, spills, "{reader:?}");
+        assert_eq!(reader.stats().requests < 420, spills, "{reader:?}");
         assert_eq!(reader.is_thrashing(), !spills);
         assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     }

@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_archive::{Block, Entry, Figures, Reader, Segment, SpillSpace, Storage, Topic};
+use minimq_archive::{Block, Entry, Reader, ReaderStats, Segment, SpillSpace, Storage, Topic};
 use minimq_store::internal::{Archive, ArchivedRecord, room};
 use minimq_store::{Blocking, GetRequest, ReadError, Store, StoreError};
 use tokio::time::Instant;
@@ -81,11 +81,8 @@ impl ArchiveReads {
         }
     }
 
-    pub(crate) fn figures(&self) -> Figures {
-        self.reader
-            .as_ref()
-            .map(Reader::figures)
-            .unwrap_or_default()
+    pub(crate) fn figures(&self) -> ReaderStats {
+        self.reader.as_ref().map(Reader::stats).unwrap_or_default()
     }
 
     /// Why a recent read has failed.

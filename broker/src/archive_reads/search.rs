@@ -114,7 +114,7 @@ impl ArchiveReads {
         let segments = &self.archived.segments(name);
         self.wait(timeout, async {
             self.reader()?
-                .with_key(Topic { name, segments }, &query)
+                .find_by_key(Topic { name, segments }, &query)
                 .await
         })
     }

@@ -49,7 +49,7 @@ impl Archiver {
         let mut repairs = Vec::new();
         for (topic, objects) in &mut objects {
             let retired = self.entry(topic).retired;
-            objects.retain(|object| !retired.contains_key(&object.mark));
+            objects.retain(|object| !retired.contains_key(&object.upload_id));
             if self.log.tables().topics.contains(topic) {
                 let repair = self.plan_repair(topic, objects).await?;
                 self.check_repair(&repair, has_marker)?;
@@ -139,7 +139,7 @@ impl Archiver {
                 .clone()
                 .rev()
                 .take(room)
-                .map(|object| (object.mark, end)),
+                .map(|object| (object.upload_id, end)),
         );
         note.expired.clear();
         Ok(later.count() as i64)

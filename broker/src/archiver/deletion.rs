@@ -76,14 +76,14 @@ impl Archiver {
         self.check_owner().await?;
         // Another master may have replaced the tables since the batch was made.
         segments.retain(|segment| {
-            self.archived
-                .look(topic, |entry| entry.retired.contains_key(&segment.mark))
-                == Some(true)
+            self.archived.look(topic, |entry| {
+                entry.retired.contains_key(&segment.upload_id)
+            }) == Some(true)
         });
         let delete = |segment: Segment| async move {
             self.call(SHORT_CALL, place.delete(&segment.name(topic)))
                 .await
-                .map(|()| segment.mark)
+                .map(|()| segment.upload_id)
         };
         let outcomes = join_all(segments.into_iter().map(delete)).await;
         // In a folder that has been unmounted meanwhile, every deletion succeeds.

@@ -42,7 +42,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::{Segment, Storage, is_loss};
+use minimq_archive::{Segment, Storage, is_missing_or_corrupt};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::refusal::RefusalKind;
@@ -178,7 +178,7 @@ impl Archiver {
     ) -> Result<io::Result<T>, Refusal> {
         let request = async {
             match request.await {
-                Err(error) if !is_loss(&error) => Err(error),
+                Err(error) if !is_missing_or_corrupt(&error) => Err(error),
                 answer => Ok(answer),
             }
         };

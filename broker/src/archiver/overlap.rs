@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_archive::{Segment, copy_beginning};
+use minimq_archive::{Segment, copy_prefix};
 
 use crate::base::Refusal;
 
@@ -54,7 +54,7 @@ impl Archiver {
         let Some(whole) = self.describe(topic, object).await? else {
             return Ok(None);
         };
-        let copy = copy_beginning(self.place()?, &whole, below, fastrand::u64(..));
+        let copy = copy_prefix(self.place()?, &whole, below, fastrand::u64(..));
         let Ok((bytes, beginning)) = self.read(LONG_CALL, copy).await? else {
             return Ok(None);
         };

@@ -109,7 +109,7 @@ impl Archiver {
         objects: &[Segment],
     ) -> Result<Repair, Refusal> {
         let entry = self.entry(topic);
-        let present: HashSet<u64> = objects.iter().map(|object| object.mark).collect();
+        let present: HashSet<u64> = objects.iter().map(|object| object.upload_id).collect();
         let mut repair = Repair {
             topic: topic.to_owned(),
             listed: entry.segments.clone(),
@@ -122,7 +122,9 @@ impl Archiver {
         let mut kept = Vec::new();
         for segment in entry.segments.iter() {
             // A listing can lack objects that can be read.
-            if present.contains(&segment.mark) || self.describe(topic, segment).await?.is_some() {
+            if present.contains(&segment.upload_id)
+                || self.describe(topic, segment).await?.is_some()
+            {
                 kept.push(*segment);
             } else {
                 repair.missing.push(*segment);
@@ -131,7 +133,7 @@ impl Archiver {
         let mut candidates = objects.to_vec();
         candidates.retain(|object| {
             !overlaps(&kept, object)
-                && !entry.retired.contains_key(&object.mark)
+                && !entry.retired.contains_key(&object.upload_id)
                 && self.is_wanted(topic, object, entry.end())
         });
         candidates.sort_by_key(|object| (-object.to, object.from));
@@ -284,7 +286,7 @@ impl Archiver {
 
 /// Takes segments off the list. They are not left to be deleted, in case an operator brings their objects back.
 pub(super) fn unlist(segments: Vec<Segment>) -> [ArchiveEdit; 2] {
-    let marks = segments.iter().map(|segment| segment.mark).collect();
+    let marks = segments.iter().map(|segment| segment.upload_id).collect();
     [ArchiveEdit::Retired(segments), ArchiveEdit::Deleted(marks)]
 }
 

@@ -153,7 +153,7 @@ fn encode_segments<'r, 'o>(out: &'r mut Out<'o>, segments: &[Segment]) -> &'r mu
     out.list(segments.iter(), |out, segment| {
         out.number(segment.from)
             .number(segment.to)
-            .number(segment.mark as i64)
+            .number(segment.upload_id as i64)
             .number(segment.first_ms)
             .number(segment.last_ms)
             .number(segment.length as i64)
@@ -165,7 +165,7 @@ fn decode_segment(read: &mut In<'_, '_>) -> Option<Segment> {
     Some(Segment {
         from: read.number()?,
         to: read.number()?,
-        mark: read.number()? as u64,
+        upload_id: read.number()? as u64,
         first_ms: read.number()?,
         last_ms: read.number()?,
         length: read.number()?.try_into().ok()?,

@@ -57,7 +57,7 @@ impl ArchivedTopic {
 
     /// Whether the segment is listed or retired.
     pub(crate) fn has(&self, segment: &Segment) -> bool {
-        self.retired.contains_key(&segment.mark) || self.segments.contains(segment)
+        self.retired.contains_key(&segment.upload_id) || self.segments.contains(segment)
     }
 
     /// Whether the topic is archived, or still has segments.
@@ -125,9 +125,9 @@ impl ArchivedTopic {
 
     fn retire(&mut self, retired: &[Segment]) {
         self.retired
-            .extend(retired.iter().map(|segment| (segment.mark, *segment)));
+            .extend(retired.iter().map(|segment| (segment.upload_id, *segment)));
         Arc::make_mut(&mut self.segments)
-            .retain(|segment| !self.retired.contains_key(&segment.mark));
+            .retain(|segment| !self.retired.contains_key(&segment.upload_id));
         if self.segments.is_empty() {
             self.queues.clear();
         }

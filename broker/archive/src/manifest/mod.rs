@@ -90,7 +90,7 @@ impl TopicManifest {
         for Segment {
             from,
             to,
-            mark,
+            upload_id,
             first_ms,
             last_ms,
             length,
@@ -99,7 +99,7 @@ impl TopicManifest {
         {
             writeln!(
                 text,
-                "segment {from} {to} {mark} {first_ms} {last_ms} {length} {index_length}"
+                "segment {from} {to} {upload_id} {first_ms} {last_ms} {length} {index_length}"
             )?;
         }
         for (queue_id, offsets) in &self.queues {
@@ -180,7 +180,7 @@ fn parse_segment(text: &str) -> Option<Segment> {
     Some(Segment {
         from: words.next()?.parse().ok()?,
         to: words.next()?.parse().ok()?,
-        mark: words.next()?.parse().ok()?,
+        upload_id: words.next()?.parse().ok()?,
         first_ms: words.next()?.parse().ok()?,
         last_ms: words.next()?.parse().ok()?,
         length: words.next()?.parse().ok()?,

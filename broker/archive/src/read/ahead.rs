@@ -1,4 +1,5 @@
-//! Reads ahead of consumers. The distance grows while one goes from block to block, so a look at a single message costs little.
+//! Prefetches blocks (compressed runs of one queue's records) for consumers that read the archive sequentially. The
+//! read-ahead distance grows as a consumer moves from block to block, so reading a single message prefetches little.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -7,32 +8,32 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use super::{Located, Reader, Topic};
+use super::{BlockLocation, Reader, Topic};
 use crate::segment::{BLOCK_LENGTH, BlockInfo};
 
-/// The longest distance, in bytes of records. At 30 ms a request, that allows 200 MB/s in one queue.
-const FARTHEST: usize = 6 << 20;
+/// Maximum read-ahead distance, in bytes of records. At 30 ms per request, it allows 200 MB/s in one queue.
+const MAX_DISTANCE: usize = 6 << 20;
 /// The distance grows by this factor with each block.
-const GROWTH: usize = 4;
-/// So many blocks are read with one request, once the distance is that long.
+const GROWTH_FACTOR: usize = 4;
+/// Maximum number of blocks fetched with one request.
 const BLOCKS_PER_REQUEST: usize = 4;
 /// Reading ahead looks at no more segments than this.
-const MOST_SEGMENTS: usize = 16;
+const MAX_SEGMENTS: usize = 16;
 /// A consumer that has not read for this long gives up its share of the cache.
-const IDLE: Duration = Duration::from_secs(10);
-const MOST_STREAMS: usize = 1024;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_STREAMS: usize = 1024;
 
-/// Someone who reads a queue in order.
+/// The state of one sequential reader of a queue.
 struct Stream {
-    /// The length of its present block.
+    /// The length of the block that is being read.
     block_length: usize,
     distance: usize,
-    seen: Instant,
-    /// Whether all blocks within the distance from its present one have been asked for.
-    is_supplied: bool,
+    last_read: Instant,
+    /// Whether all blocks within `distance` of the current block have been requested.
+    is_prefetched: bool,
 }
 
-/// Streams by the hash of topic, queue and the offset after their present block.
+/// Streams, keyed by the hash of topic, queue id and the offset after the stream's current block.
 #[derive(Default)]
 pub(super) struct Streams(HashMap<u64, Stream>);
 
@@ -41,8 +42,8 @@ impl Streams {
         self.0.hasher().hash_one((topic, queue_id, offset))
     }
 
-    /// Their number, if their present blocks and those read ahead may soon push each other out of the cache.
-    fn crowd(&self, cache_bytes: usize) -> Option<usize> {
+    /// Returns the number of streams if their current and prefetched blocks may soon evict each other from the cache.
+    fn count_if_cache_is_tight(&self, cache_bytes: usize) -> Option<usize> {
         let bytes: usize = self
             .0
             .values()
@@ -51,28 +52,36 @@ impl Streams {
         (bytes > cache_bytes / 2).then_some(self.0.len())
     }
 
-    /// Notes a read of a block. Returns the stream's key and distance, if there is something to read ahead.
-    fn note(&mut self, topic: &str, block: &BlockInfo, cache_bytes: usize) -> Option<(u64, usize)> {
+    /// Records a read of a block. Returns the stream's key and distance, if there is something to prefetch.
+    fn record_read(
+        &mut self,
+        topic: &str,
+        block: &BlockInfo,
+        cache_bytes: usize,
+    ) -> Option<(u64, usize)> {
         let now = Instant::now();
-        let key = self.key(topic, block.queue_id, block.next);
+        let key = self.key(topic, block.queue_id, block.end_offset);
         if let Some(stream) = self.0.get_mut(&key) {
-            stream.seen = now;
-            return (!stream.is_supplied).then_some((key, stream.distance));
+            stream.last_read = now;
+            return (!stream.is_prefetched).then_some((key, stream.distance));
         }
-        let before = self.0.remove(&self.key(topic, block.queue_id, block.first));
-        self.0.retain(|_, stream| now - stream.seen < IDLE);
-        if self.0.len() >= MOST_STREAMS {
+        let previous = self
+            .0
+            .remove(&self.key(topic, block.queue_id, block.first_offset));
+        self.0
+            .retain(|_, stream| now - stream.last_read < IDLE_TIMEOUT);
+        if self.0.len() >= MAX_STREAMS {
             return None;
         }
-        // Blocks that are read ahead must not push each other out of the cache before their turn.
+        // Limit each stream's share, so that prefetched blocks are not evicted before they are read.
         let share = cache_bytes / 3 / (self.0.len() + 1);
-        let wanted = before.map_or(0, |before| before.distance * GROWTH);
-        let distance = wanted.clamp(BLOCK_LENGTH, FARTHEST).min(share);
+        let grown_distance = previous.map_or(0, |previous| previous.distance * GROWTH_FACTOR);
+        let distance = grown_distance.clamp(BLOCK_LENGTH, MAX_DISTANCE).min(share);
         let stream = Stream {
             block_length: block.length as usize,
             distance,
-            seen: now,
-            is_supplied: false,
+            last_read: now,
+            is_prefetched: false,
         };
         self.0.insert(key, stream);
         Some((key, distance))
@@ -81,52 +90,56 @@ impl Streams {
 
 impl Reader {
     /// Begins to load what follows a block in its queue. Never waits.
-    pub(super) fn read_ahead(&self, topic: Topic<'_>, present: &Located) {
-        let block = &present.opened.index.blocks[present.block];
-        let noted = self
-            .streams
-            .lock()
-            .note(topic.name, block, self.loader.cache_bytes());
-        let Some((key, distance)) = noted else {
+    pub(super) fn read_ahead(&self, topic: Topic<'_>, current: &BlockLocation) {
+        let block = &current.opened.index.blocks[current.block];
+        let prefetch =
+            self.streams
+                .lock()
+                .record_read(topic.name, block, self.loader.cache_bytes());
+        let Some((key, distance)) = prefetch else {
             return;
         };
-        if let Some(streams) = self.streams.lock().crowd(self.loader.cache_bytes()) {
-            self.loader.spill_for(streams);
+        if let Some(streams) = self
+            .streams
+            .lock()
+            .count_if_cache_is_tight(self.loader.cache_bytes())
+        {
+            self.loader.activate_spill(streams);
         }
         let rest = Topic {
-            segments: &topic.segments[present.segment..],
+            segments: &topic.segments[current.segment..],
             ..topic
         };
-        if self.ask_for_following(rest, block, distance)
+        if self.prefetch_after(rest, block, distance)
             && let Some(stream) = self.streams.lock().0.get_mut(&key)
         {
-            stream.is_supplied = true;
+            stream.is_prefetched = true;
         }
     }
 
-    /// Returns whether it could ask for all blocks within the distance.
-    fn ask_for_following(&self, topic: Topic<'_>, block: &BlockInfo, distance: usize) -> bool {
+    /// Starts loading the blocks within `distance` after `block`. Returns whether all of them could be requested.
+    fn prefetch_after(&self, topic: Topic<'_>, block: &BlockInfo, distance: usize) -> bool {
         let per_request = (distance / BLOCK_LENGTH).clamp(1, BLOCKS_PER_REQUEST);
-        let most_segments = (1 + distance / BLOCK_LENGTH).min(MOST_SEGMENTS);
-        let mut left = distance;
+        let max_segments = (1 + distance / BLOCK_LENGTH).min(MAX_SEGMENTS);
+        let mut remaining_bytes = distance;
         let mut has_all_indexes = true;
-        for segment in topic.segments.iter().take(most_segments) {
+        for segment in topic.segments.iter().take(max_segments) {
             if !self.loader.may_read_ahead() {
                 return false;
             }
             let Some(Ok(opened)) = self.loader.open(topic.name, segment).now_or_never() else {
-                // The indexes of short segments are loaded side by side.
+                // The index is not available yet. Go on, so that the indexes of short segments load concurrently.
                 has_all_indexes = false;
-                match left.checked_sub(segment.length as usize) {
-                    Some(rest) => left = rest,
+                match remaining_bytes.checked_sub(segment.length as usize) {
+                    Some(rest) => remaining_bytes = rest,
                     None => return false,
                 }
                 continue;
             };
-            let numbers = opened.index.blocks_from(block.queue_id, block.next);
+            let numbers = opened.index.blocks_from(block.queue_id, block.end_offset);
             for number in numbers.clone() {
-                match left.checked_sub(opened.index.blocks[number].length as usize) {
-                    Some(rest) => left = rest,
+                match remaining_bytes.checked_sub(opened.index.blocks[number].length as usize) {
+                    Some(rest) => remaining_bytes = rest,
                     None => return has_all_indexes,
                 }
                 if !self.loader.may_read_ahead() {
@@ -140,7 +153,7 @@ impl Reader {
                     .take_while(|block| block.length as usize <= BLOCK_LENGTH)
                     .count();
                 self.loader
-                    .first_of_blocks(&opened, number..number + count.max(1));
+                    .block_with_prefetch(&opened, number..number + count.max(1));
             }
         }
         has_all_indexes

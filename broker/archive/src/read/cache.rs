@@ -1,4 +1,5 @@
-//! Parts of segments in memory. A part is loaded once, however many readers wait for it, and the least recently used goes first.
+//! A size-limited LRU cache for parts of archive segments: indexes, key pages or blocks. Concurrent readers of the same
+//! part share a single load.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -11,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A failure is the answer for this long, so that readers who try again at once do not flood the place.
-const FAILURE_KEPT: Duration = Duration::from_millis(500);
-/// What a part counts beside its own bytes: its slot, or the text of its failure.
-const OVERHEAD: usize = 512;
+/// How long a failed load stays cached, so that readers that retry at once do not flood the storage.
+const FAILURE_TTL: Duration = Duration::from_millis(500);
+/// Bytes charged for each part on top of its own size, for its slot or its error message.
+const SLOT_OVERHEAD_BYTES: usize = 512;
 
 /// The hash of topic and segment, and the number of the part.
 pub(super) type Key = (u64, usize);
@@ -48,17 +49,17 @@ impl<T> Part<T> {
 
 struct Slot<T> {
     outcome: Outcome<T>,
-    loaded: Instant,
+    loaded_at: Instant,
     bytes: usize,
-    /// Its key in `by_use`.
-    used: u64,
+    /// The slot's key in `lru_order`.
+    last_use: u64,
 }
 
 struct State<T> {
     loading: HashMap<Key, Shared<oneshot::Receiver<Outcome<T>>>>,
     slots: HashMap<Key, Slot<T>>,
-    by_use: BTreeMap<u64, Key>,
-    uses: u64,
+    lru_order: BTreeMap<u64, Key>,
+    use_counter: u64,
     bytes: usize,
 }
 
@@ -67,20 +68,20 @@ impl<T> State<T> {
         let Some(slot) = self.slots.get_mut(&key) else {
             return self.loading.get(&key).cloned().map(Part::Loading);
         };
-        if slot.outcome.is_err() && slot.loaded.elapsed() >= FAILURE_KEPT {
+        if slot.outcome.is_err() && slot.loaded_at.elapsed() >= FAILURE_TTL {
             self.remove(key);
             return None;
         }
-        self.uses += 1;
-        self.by_use.remove(&slot.used);
-        self.by_use.insert(self.uses, key);
-        slot.used = self.uses;
+        self.use_counter += 1;
+        self.lru_order.remove(&slot.last_use);
+        self.lru_order.insert(self.use_counter, key);
+        slot.last_use = self.use_counter;
         Some(Part::Loaded(slot.outcome.clone()))
     }
 
     fn remove(&mut self, key: Key) {
         if let Some(slot) = self.slots.remove(&key) {
-            self.by_use.remove(&slot.used);
+            self.lru_order.remove(&slot.last_use);
             self.bytes -= slot.bytes;
         }
     }
@@ -88,7 +89,7 @@ impl<T> State<T> {
 
 pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
-    /// Only a single part may be larger.
+    /// Capacity in bytes. It is exceeded only if a single part is larger.
     pub(super) capacity: usize,
     memory_of: fn(&T) -> usize,
 }
@@ -98,8 +99,8 @@ impl<T> Cache<T> {
         let state = State {
             loading: HashMap::new(),
             slots: HashMap::new(),
-            by_use: BTreeMap::new(),
-            uses: 0,
+            lru_order: BTreeMap::new(),
+            use_counter: 0,
             bytes: 0,
         };
         Arc::new(Self {
@@ -113,7 +114,8 @@ impl<T> Cache<T> {
         self.state.lock().find(key)
     }
 
-    /// A part, and the duty to load it if nobody has begun to.
+    /// Looks up a part. If it is neither cached nor loading, also returns a `Claim`, which obliges the caller to load
+    /// it.
     pub(super) fn find_or_claim(self: &Arc<Self>, key: Key) -> (Part<T>, Option<Claim<T>>) {
         let mut state = self.state.lock();
         if let Some(part) = state.find(key) {
@@ -135,28 +137,29 @@ impl<T> Cache<T> {
     }
 
     fn insert(&self, key: Key, outcome: Outcome<T>) {
-        let bytes = OVERHEAD + outcome.as_deref().map_or(0, self.memory_of);
+        let bytes = SLOT_OVERHEAD_BYTES + outcome.as_deref().map_or(0, self.memory_of);
         let mut state = self.state.lock();
         state.loading.remove(&key);
         while state.bytes + bytes > self.capacity
-            && let Some((_, oldest)) = state.by_use.pop_first()
+            && let Some((_, oldest)) = state.lru_order.pop_first()
         {
             state.remove(oldest);
         }
-        state.uses += 1;
+        state.use_counter += 1;
         state.bytes += bytes;
         let slot = Slot {
             outcome,
-            loaded: Instant::now(),
+            loaded_at: Instant::now(),
             bytes,
-            used: state.uses,
+            last_use: state.use_counter,
         };
-        state.by_use.insert(slot.used, key);
+        state.lru_order.insert(slot.last_use, key);
         state.slots.insert(key, slot);
     }
 }
 
-/// The duty to load a part. If it is dropped, those who wait get an error, and the next reader loads the part.
+/// The obligation to load a part. If a claim is dropped uncompleted, the waiting readers get an error, and the next
+/// reader loads the part.
 pub(super) struct Claim<T> {
     cache: Arc<Cache<T>>,
     key: Key,
@@ -164,7 +167,7 @@ pub(super) struct Claim<T> {
 }
 
 impl<T> Claim<T> {
-    pub(super) fn settle(mut self, loaded: Result<T, Arc<io::Error>>) {
+    pub(super) fn complete(mut self, loaded: Result<T, Arc<io::Error>>) {
         let outcome = loaded.map(Arc::new);
         self.cache.insert(self.key, outcome.clone());
         if let Some(sender) = self.sender.take() {

@@ -1,10 +1,12 @@
-//! Tells offsets that lie between segments from those that were left out of a segment because their records were damaged.
+//! Classifies a queue offset for which the archive has no message. Either it lies in a gap between segments (the
+//! archive's objects, each covering a range of the commit log), or it lies within a segment, which omitted the record
+//! as corrupt.
 
 use std::io;
 
 use super::{Reader, Topic};
 
-/// Where in the log the messages were that no segment has.
+/// The position in the commit log of messages that no segment contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
     /// Before the queue's first archived message.
@@ -22,7 +24,9 @@ impl Reader {
         offset: i64,
     ) -> io::Result<Option<Gap>> {
         let next = match self.first_ending_after(topic, 0, queue_id, offset).await? {
-            Some((_, opened)) if opened.index.begins_by(queue_id, offset) => return Ok(None),
+            Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
+                return Ok(None);
+            }
             Some((number, _)) => number,
             None => topic.segments.len(),
         };
@@ -39,7 +43,9 @@ impl Reader {
             - 1;
         Ok(Some(
             match self.first_ending_after(topic, 0, queue_id, last).await? {
-                Some((number, opened)) if number > 0 || opened.index.begins_by(queue_id, last) => {
+                Some((number, opened))
+                    if number > 0 || opened.index.starts_at_or_before(queue_id, last) =>
+                {
                     Gap::After(topic.segments[number].to)
                 }
                 _ => Gap::AtStart,

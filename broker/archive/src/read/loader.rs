@@ -1,4 +1,6 @@
-//! Loads parts of segments into the caches. Each request is a task, so it goes on when the reader that needed it has given up.
+//! Loads the parts of archive segments into their caches: the index, pages of the key table, and blocks of records.
+//! Limits the number of concurrent storage requests. Each request runs as its own task, so it completes even if the
+//! reader that needed it has given up.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -22,42 +24,42 @@ use crate::segment::keys::Page;
 use crate::segment::{Block, Index, Segment};
 use crate::storage::Storage;
 
-/// So many requests run at once.
-const MOST_RUNNING: usize = 32;
-/// Reading ahead leaves the other turns to readers that wait.
-const MOST_RUNNING_AHEAD: usize = 24;
-/// A segment that stalls leaves the other turns to the other segments.
+/// Maximum number of concurrent storage requests.
+const MAX_RUNNING: usize = 32;
+/// Read-ahead stops at this many outstanding requests, which leaves permits for readers that are waiting.
+const MAX_RUNNING_AHEAD: usize = 24;
+/// Limit for one segment, so that a stalled segment leaves permits for the others.
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
-/// A search waits this long for an index that it may be able to do without.
-const DETOUR_DELAY: Duration = Duration::from_secs(1);
-const MAX_AVOIDED: usize = 4096;
-/// So many requests may run or wait for their turn.
-const MOST_BEGUN: usize = 4096;
+/// How long a binary search waits for a segment's index before it tries other segments.
+const PROMPT_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_SUSPECT_SEGMENTS: usize = 4096;
+/// Maximum number of requests that are running or queued.
+const MAX_OUTSTANDING: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A failure is reported for this long.
-const FAILURE_SHOWN: Duration = Duration::from_secs(60);
+const FAILURE_REPORT_TIME: Duration = Duration::from_secs(60);
 const INDEX_CACHE_BYTES: usize = 8 << 20;
 const PAGE_CACHE_BYTES: usize = 2 << 20;
 
-/// What a reader has done since it was made.
+/// Statistics of a reader since its creation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    /// Requests to the place that have ended.
+pub struct ReaderStats {
+    /// Completed storage requests.
     pub requests: u64,
-    /// Those that failed, or brought damaged bytes.
+    /// Requests that failed or returned corrupt bytes.
     pub failures: u64,
-    /// The bytes that the others brought.
+    /// Bytes returned by successful requests.
     pub read_bytes: u64,
-    /// What the caches hold now.
+    /// Current size of the caches.
     pub cached_bytes: u64,
 }
 
-/// What a request has brought for each of its parts.
+/// The result of a request, with one inner result for each requested part.
 type Loaded<T> = io::Result<Vec<io::Result<T>>>;
 
 /// A segment with its index.
 #[derive(Clone)]
-pub(super) struct Opened {
+pub(super) struct OpenSegment {
     id: u64,
     pub(super) index: Arc<Index>,
 }
@@ -69,50 +71,52 @@ struct Failure {
 }
 
 pub(super) struct Loader {
-    place: Storage,
+    storage: Storage,
     runtime: Handle,
-    /// Has a random key, so that nobody can choose a topic's name to get another's blocks.
-    ids: RandomState,
+    /// Derives segment ids for cache keys. It is randomly keyed, so that nobody can craft a topic name that collides
+    /// with another topic's blocks.
+    id_hasher: RandomState,
     indexes: Arc<Cache<Index>>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Block>>,
+    /// A temporary file that takes downloaded blocks when the block cache is too small.
     spill: Option<Arc<Spill>>,
-    begun: Arc<Semaphore>,
+    outstanding: Arc<Semaphore>,
     running: Semaphore,
-    /// The turns of each segment that has requests.
+    /// The concurrency limit of each segment that has requests, by segment id.
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
     /// The segments whose index has failed or stalled, and has not been read since.
-    avoided: Mutex<HashSet<u64>>,
+    suspect_segments: Mutex<HashSet<u64>>,
     thrashing: Mutex<Thrashing>,
-    figures: Mutex<Figures>,
+    stats: Mutex<ReaderStats>,
     failure: Mutex<Option<Failure>>,
 }
 
 impl Loader {
-    pub(super) fn new(place: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
+    pub(super) fn new(storage: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
-            place,
+            storage,
             runtime: Handle::current(),
-            ids: RandomState::new(),
-            indexes: Cache::new(INDEX_CACHE_BYTES, Index::memory),
-            pages: Cache::new(PAGE_CACHE_BYTES, Page::memory),
-            blocks: Cache::new(cache_bytes, Block::memory),
+            id_hasher: RandomState::new(),
+            indexes: Cache::new(INDEX_CACHE_BYTES, Index::memory_size),
+            pages: Cache::new(PAGE_CACHE_BYTES, Page::memory_size),
+            blocks: Cache::new(cache_bytes, Block::memory_size),
             spill: space.map(Spill::new),
-            begun: Arc::new(Semaphore::new(MOST_BEGUN)),
-            running: Semaphore::new(MOST_RUNNING),
+            outstanding: Arc::new(Semaphore::new(MAX_OUTSTANDING)),
+            running: Semaphore::new(MAX_RUNNING),
             running_by_segment: Mutex::default(),
-            avoided: Mutex::default(),
+            suspect_segments: Mutex::default(),
             thrashing: Mutex::default(),
-            figures: Mutex::default(),
+            stats: Mutex::default(),
             failure: Mutex::default(),
         }
     }
 
-    pub(super) fn figures(&self) -> Figures {
+    pub(super) fn stats(&self) -> ReaderStats {
         let cached = self.indexes.bytes() + self.pages.bytes() + self.blocks.bytes();
-        Figures {
+        ReaderStats {
             cached_bytes: cached as u64,
-            ..*self.figures.lock()
+            ..*self.stats.lock()
         }
     }
 
@@ -120,7 +124,7 @@ impl Loader {
         let failure = self.failure.lock();
         let recent = failure
             .as_ref()
-            .filter(|failure| failure.time.elapsed() < FAILURE_SHOWN);
+            .filter(|failure| failure.time.elapsed() < FAILURE_REPORT_TIME);
         recent.map(|failure| failure.error.to_string())
     }
 
@@ -132,7 +136,7 @@ impl Loader {
         self.blocks.capacity
     }
 
-    pub(super) fn spill_for(&self, streams: usize) {
+    pub(super) fn activate_spill(&self, streams: usize) {
         if let Some(spill) = &self.spill {
             if !spill.is_active() {
                 self.thrashing.lock().forget_misses();
@@ -141,31 +145,31 @@ impl Loader {
         }
     }
 
-    fn spill_with(&self, block: Key) -> Option<Arc<Spill>> {
+    fn spill_containing(&self, block: Key) -> Option<Arc<Spill>> {
         self.spill.clone().filter(|spill| spill.has(block))
     }
 
     pub(super) fn may_read_ahead(&self) -> bool {
-        MOST_BEGUN - self.begun.available_permits() < MOST_RUNNING_AHEAD
+        MAX_OUTSTANDING - self.outstanding.available_permits() < MAX_RUNNING_AHEAD
     }
 
     pub(super) async fn open(
         self: &Arc<Self>,
         topic: &str,
         segment: &Segment,
-    ) -> io::Result<Opened> {
-        let id = self.ids.hash_one((topic, segment));
+    ) -> io::Result<OpenSegment> {
+        let id = self.id_hasher.hash_one((topic, segment));
         let (part, claim) = self.indexes.find_or_claim((id, 0));
         if let Some(claim) = claim {
-            let place = self.place.clone();
+            let storage = self.storage.clone();
             let name = segment.name(topic);
             let segment = *segment;
             self.load(id, vec![claim], segment.index_length.into(), async move {
-                Ok(vec![Index::read(&place, &name, &segment).await])
+                Ok(vec![Index::read(&storage, &name, &segment).await])
             });
         }
         let index = part.wait().await?;
-        Ok(Opened { id, index })
+        Ok(OpenSegment { id, index })
     }
 
     /// As [`Self::open`], but gives up soon, and at once if it has given up on this segment before.
@@ -173,32 +177,35 @@ impl Loader {
         self: &Arc<Self>,
         topic: &str,
         segment: &Segment,
-    ) -> Option<Opened> {
-        let id = self.ids.hash_one((topic, segment));
+    ) -> Option<OpenSegment> {
+        let id = self.id_hasher.hash_one((topic, segment));
         if let Some(index) = self.indexes.find((id, 0)).and_then(Part::if_loaded) {
-            return Some(Opened { id, index });
+            return Some(OpenSegment { id, index });
         }
-        if self.avoided.lock().contains(&id) {
+        if self.suspect_segments.lock().contains(&id) {
             return None;
         }
         // The timer is a task, because the thread that polls may have no runtime, or one that is shutting down.
-        let delay = AbortOnDropHandle::new(self.runtime.spawn(async { sleep(DETOUR_DELAY).await }));
+        let delay = AbortOnDropHandle::new(
+            self.runtime
+                .spawn(async { sleep(PROMPT_OPEN_TIMEOUT).await }),
+        );
         if let Either::Left((Ok(opened), _)) = select(pin!(self.open(topic, segment)), delay).await
         {
             return Some(opened);
         }
-        let mut avoided = self.avoided.lock();
-        if avoided.len() >= MAX_AVOIDED {
-            avoided.clear();
+        let mut suspect_segments = self.suspect_segments.lock();
+        if suspect_segments.len() >= MAX_SUSPECT_SEGMENTS {
+            suspect_segments.clear();
         }
-        avoided.insert(id);
+        suspect_segments.insert(id);
         None
     }
 
-    pub(super) fn page(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Page> {
+    pub(super) fn page(self: &Arc<Self>, opened: &OpenSegment, number: usize) -> Part<Page> {
         let (part, claim) = self.pages.find_or_claim((opened.id, number));
         if let Some(claim) = claim {
-            let place = self.place.clone();
+            let storage = self.storage.clone();
             let index = opened.index.clone();
             let range = index.pages[number].range();
             self.load(
@@ -206,10 +213,12 @@ impl Loader {
                 vec![claim],
                 range.end - range.start,
                 async move {
-                    let page =
-                        Page::parse(&index.pages[number], place.read(&index.name, range).await?);
+                    let page = Page::parse(
+                        &index.pages[number],
+                        storage.read(&index.name, range).await?,
+                    );
                     Ok(vec![
-                        page.map_err(|how| place.corruption_error(&index.name, how)),
+                        page.map_err(|how| storage.corruption_error(&index.name, how)),
                     ])
                 },
             );
@@ -217,38 +226,40 @@ impl Loader {
         part
     }
 
-    pub(super) fn cached_block(&self, opened: &Opened, number: usize) -> Option<Arc<Block>> {
+    pub(super) fn cached_block(&self, opened: &OpenSegment, number: usize) -> Option<Arc<Block>> {
         self.blocks.find((opened.id, number))?.if_loaded()
     }
 
-    pub(super) fn block(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Block> {
-        self.first_of_blocks(opened, number..number + 1)
+    pub(super) fn block(self: &Arc<Self>, opened: &OpenSegment, number: usize) -> Part<Block> {
+        self.block_with_prefetch(opened, number..number + 1)
     }
 
     /// As [`Self::block`], for a consumer at a queue offset.
-    pub(super) fn consumed_block(
+    pub(super) fn block_for_consumer(
         self: &Arc<Self>,
-        opened: &Opened,
+        opened: &OpenSegment,
         number: usize,
         offset: i64,
     ) -> Part<Block> {
         let key = (opened.id, number);
         self.blocks.find(key).unwrap_or_else(|| {
-            if self.spill_with(key).is_none() {
+            if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // Consumers that pull rarely are not counted as streams.
+                // Read-ahead does not count consumers that pull rarely, so their number is unknown: use the largest
+                // spill file.
                 if self.is_thrashing() {
-                    self.spill_for(usize::MAX);
+                    self.activate_spill(usize::MAX);
                 }
             }
             self.block(opened, number)
         })
     }
 
-    /// If the first of these blocks must be loaded, the same request loads the missing ones that follow it.
-    pub(super) fn first_of_blocks(
+    /// Returns the first of these blocks. If it must be downloaded, the same request also fetches the uncached blocks
+    /// that follow it.
+    pub(super) fn block_with_prefetch(
         self: &Arc<Self>,
-        opened: &Opened,
+        opened: &OpenSegment,
         numbers: Range<usize>,
     ) -> Part<Block> {
         let first = numbers.start;
@@ -256,14 +267,14 @@ impl Loader {
         let Some(claim) = claim else {
             return part;
         };
-        if let Some(spill) = self.spill_with((opened.id, first)) {
+        if let Some(spill) = self.spill_containing((opened.id, first)) {
             let loader = self.clone();
             let opened = opened.clone();
             self.runtime.spawn(async move {
                 let info = opened.index.blocks[first];
                 let read = move || spill.get((opened.id, first), &info);
-                match loader.place.blocking(read).await {
-                    Ok(Some(block)) => claim.settle(Ok(block)),
+                match loader.storage.blocking(read).await {
+                    Ok(Some(block)) => claim.complete(Ok(block)),
                     _ => loader.download(&opened, first, vec![claim]),
                 }
             });
@@ -280,39 +291,39 @@ impl Loader {
     }
 
     /// Gets the claimed blocks, which follow each other, with one request.
-    fn download(self: &Arc<Self>, opened: &Opened, first: usize, claims: Vec<Claim<Block>>) {
+    fn download(self: &Arc<Self>, opened: &OpenSegment, first: usize, claims: Vec<Claim<Block>>) {
         let numbers = first..first + claims.len();
         let id = opened.id;
         let spill = self.spill.clone();
-        let place = self.place.clone();
+        let storage = self.storage.clone();
         let index = opened.index.clone();
         let range = index.blocks[first].position..index.blocks[numbers.end - 1].range().end;
         self.load(opened.id, claims, range.end - range.start, async move {
-            let mut bytes = place.read(&index.name, range).await?;
+            let mut bytes = storage.read(&index.name, range).await?;
             if let Some(spill) = spill.filter(|spill| spill.is_active()) {
                 let mut rest = bytes.clone();
                 for number in numbers.clone() {
-                    let packed = rest.split_to(index.blocks[number].packed_length as usize);
+                    let compressed = rest.split_to(index.blocks[number].compressed_length as usize);
                     let spill = spill.clone();
-                    place
-                        .blocking(move || spill.put((id, number), &packed))
+                    storage
+                        .blocking(move || spill.put((id, number), &compressed))
                         .await?;
                 }
             }
-            let named = place.clone();
-            let unpack = move || {
+            let storage_for_errors = storage.clone();
+            let decompress = move || {
                 let blocks = index.blocks[numbers].iter().map(|info| {
-                    let packed = bytes.split_to(info.packed_length as usize);
-                    Block::unpack(info, &packed)
-                        .map_err(|how| named.corruption_error(&index.name, &how))
+                    let compressed = bytes.split_to(info.compressed_length as usize);
+                    Block::decompress(info, &compressed)
+                        .map_err(|how| storage_for_errors.corruption_error(&index.name, &how))
                 });
                 blocks.collect()
             };
-            place.compute(unpack).await
+            storage.compute(decompress).await
         });
     }
 
-    /// Runs a request for `length` bytes in its turn, and settles the claims with what it brings.
+    /// Spawns a request for `length` bytes, which waits for its permits and completes the claims with its result.
     fn load<T: Send + Sync + 'static>(
         self: &Arc<Self>,
         segment_id: u64,
@@ -320,43 +331,49 @@ impl Loader {
         length: u64,
         request: impl Future<Output = Loaded<T>> + Send + 'static,
     ) {
-        let Ok(begun) = self.begun.clone().try_acquire_owned() else {
+        let Ok(outstanding_permit) = self.outstanding.clone().try_acquire_owned() else {
             let text = format!(
-                "{MOST_BEGUN} reads already wait for {}: try again later",
-                self.place
+                "{MAX_OUTSTANDING} reads already wait for {}: try again later",
+                self.storage
             );
-            return self.settle(segment_id, claims, length, Err(io::Error::other(text)));
+            return self.complete_claims(segment_id, claims, length, Err(io::Error::other(text)));
         };
         let loader = self.clone();
         self.runtime.spawn(async move {
-            let of_segment = loader.turns_of(segment_id);
-            let _segment_turn = of_segment.acquire().await;
-            let _turn = loader.running.acquire().await;
-            let limit = loader.place.time_limit(REQUEST_TIMEOUT);
+            let segment_semaphore = loader.segment_semaphore(segment_id);
+            let _segment_permit = segment_semaphore.acquire().await;
+            let _permit = loader.running.acquire().await;
+            let limit = loader.storage.time_limit(REQUEST_TIMEOUT);
             let loaded = timeout(limit, request).await.unwrap_or_else(|_| {
                 let text = format!(
                     "{} has not answered in {limit:?}: check that the broker reaches it",
-                    loader.place
+                    loader.storage
                 );
                 Err(io::Error::new(io::ErrorKind::TimedOut, text))
             });
-            drop(begun);
-            loader.settle(segment_id, claims, length, loaded);
+            drop(outstanding_permit);
+            loader.complete_claims(segment_id, claims, length, loaded);
         });
     }
 
-    fn turns_of(&self, segment_id: u64) -> Arc<Semaphore> {
+    fn segment_semaphore(&self, segment_id: u64) -> Arc<Semaphore> {
         let mut by_segment = self.running_by_segment.lock();
-        if let Some(turns) = by_segment.get(&segment_id).and_then(Weak::upgrade) {
-            return turns;
+        if let Some(semaphore) = by_segment.get(&segment_id).and_then(Weak::upgrade) {
+            return semaphore;
         }
-        by_segment.retain(|_, turns| turns.strong_count() > 0);
-        let turns = Arc::new(Semaphore::new(MAX_RUNNING_PER_SEGMENT));
-        by_segment.insert(segment_id, Arc::downgrade(&turns));
-        turns
+        by_segment.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let semaphore = Arc::new(Semaphore::new(MAX_RUNNING_PER_SEGMENT));
+        by_segment.insert(segment_id, Arc::downgrade(&semaphore));
+        semaphore
     }
 
-    fn settle<T>(&self, segment_id: u64, claims: Vec<Claim<T>>, length: u64, loaded: Loaded<T>) {
+    fn complete_claims<T>(
+        &self,
+        segment_id: u64,
+        claims: Vec<Claim<T>>,
+        length: u64,
+        loaded: Loaded<T>,
+    ) {
         let parts: Vec<_> = match loaded.map_err(Arc::new) {
             Ok(parts) => parts
                 .into_iter()
@@ -364,22 +381,22 @@ impl Loader {
                 .collect(),
             Err(error) => claims.iter().map(|_| Err(error.clone())).collect(),
         };
-        self.count(
+        self.record_request(
             segment_id,
             length,
             parts.iter().find_map(|part| part.as_ref().err()),
         );
         for (claim, part) in claims.into_iter().zip(parts) {
-            claim.settle(part);
+            claim.complete(part);
         }
     }
 
-    fn count(&self, segment_id: u64, length: u64, error: Option<&Arc<io::Error>>) {
-        let mut figures = self.figures.lock();
+    fn record_request(&self, segment_id: u64, length: u64, error: Option<&Arc<io::Error>>) {
+        let mut stats = self.stats.lock();
         let mut failure = self.failure.lock();
-        figures.requests += 1;
+        stats.requests += 1;
         if let Some(error) = error {
-            figures.failures += 1;
+            stats.failures += 1;
             *failure = Some(Failure {
                 segment_id,
                 error: error.clone(),
@@ -387,8 +404,8 @@ impl Loader {
             });
             return;
         }
-        figures.read_bytes += length;
-        self.avoided.lock().remove(&segment_id);
+        stats.read_bytes += length;
+        self.suspect_segments.lock().remove(&segment_id);
         // A success ends an outage, but says nothing about another object or block.
         failure.take_if(|failure| match failure.error.kind() {
             io::ErrorKind::InvalidData => false,

@@ -1,4 +1,6 @@
-//! Finds messages in the segments of a topic.
+//! The archive's `Reader`, which finds messages by queue offset. A topic is archived as segments: objects that each
+//! cover a range of the commit log, and hold compressed blocks of records and an index. A lookup is a binary search
+//! over the segments' indexes.
 
 mod ahead;
 mod cache;
@@ -17,17 +19,17 @@ use parking_lot::Mutex;
 
 use self::ahead::Streams;
 pub use self::gaps::Gap;
-pub use self::loader::Figures;
-use self::loader::{Loader, Opened};
+pub use self::loader::ReaderStats;
+use self::loader::{Loader, OpenSegment};
 pub use self::search::KeyQuery;
 pub use self::spill::SpillSpace;
 use crate::segment::{Block, Segment};
 use crate::storage::Storage;
 
-/// What a topic has in the archive.
+/// A topic and its archived segments.
 #[derive(Clone, Copy, Debug)]
 pub struct Topic<'a> {
-    /// Its name.
+    /// The topic's name.
     pub name: &'a str,
     /// In the order of the log, without overlaps.
     pub segments: &'a [Segment],
@@ -43,42 +45,42 @@ pub struct Reader {
     streams: Arc<Mutex<Streams>>,
 }
 
-/// The numbers of a segment and of one of its blocks.
-struct Located {
+/// A block's position: the segment's index in the topic's list, and the block's index in that segment.
+struct BlockLocation {
     segment: usize,
     block: usize,
-    opened: Opened,
+    opened: OpenSegment,
 }
 
 impl fmt::Debug for Reader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_tuple("Reader").field(&self.figures()).finish()
+        out.debug_tuple("Reader").field(&self.stats()).finish()
     }
 }
 
 impl Reader {
     /// Keeps up to `cache_bytes` of blocks, and 10 MiB of indexes and key pages. Must be called within a runtime.
     #[must_use]
-    pub fn new(place: Storage, cache_bytes: usize) -> Self {
-        Self::with_spill(place, cache_bytes, None)
+    pub fn new(storage: Storage, cache_bytes: usize) -> Self {
+        Self::with_spill(storage, cache_bytes, None)
     }
 
-    /// As [`Self::new`], with a place on disk for the blocks of more consumers than the cache has room for.
+    /// Like [`Self::new`], with local disk space to which blocks spill when the cache is too small for all consumers.
     #[must_use]
-    pub fn with_spill(place: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
+    pub fn with_spill(storage: Storage, cache_bytes: usize, space: Option<SpillSpace>) -> Self {
         Self {
-            loader: Arc::new(Loader::new(place, cache_bytes, space)),
+            loader: Arc::new(Loader::new(storage, cache_bytes, space)),
             streams: Arc::default(),
         }
     }
 
-    /// For metrics.
+    /// Request and cache statistics, for metrics.
     #[must_use]
-    pub fn figures(&self) -> Figures {
-        self.loader.figures()
+    pub fn stats(&self) -> ReaderStats {
+        self.loader.stats()
     }
 
-    /// Why a read has failed within the last minute, unless a later one has shown that the cause is gone.
+    /// The error of a read that failed within the last minute, unless a later read has shown that the cause is gone.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         self.loader.failure()
@@ -97,11 +99,11 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Arc<Block>>> {
-        let Some(located) = self.locate(topic, queue_id, offset).await? else {
+        let Some(location) = self.locate(topic, queue_id, offset).await? else {
             return Ok(None);
         };
         self.loader
-            .block(&located.opened, located.block)
+            .block(&location.opened, location.block)
             .wait()
             .await
             .map(Some)
@@ -114,13 +116,13 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Arc<Block>>> {
-        let Some(located) = self.locate(topic, queue_id, offset).await? else {
+        let Some(location) = self.locate(topic, queue_id, offset).await? else {
             return Ok(None);
         };
         let block = self
             .loader
-            .consumed_block(&located.opened, located.block, offset);
-        self.read_ahead(topic, &located);
+            .block_for_consumer(&location.opened, location.block, offset);
+        self.read_ahead(topic, &location);
         block.wait().await.map(Some)
     }
 
@@ -129,7 +131,7 @@ impl Reader {
         topic: Topic<'_>,
         queue_id: i32,
         offset: i64,
-    ) -> io::Result<Option<Located>> {
+    ) -> io::Result<Option<BlockLocation>> {
         let mut offset = offset;
         let mut low = 0;
         while let Some((segment, opened)) = self
@@ -137,13 +139,13 @@ impl Reader {
             .await?
         {
             if let Some(block) = opened.index.blocks_from(queue_id, offset).next() {
-                return Ok(Some(Located {
+                return Ok(Some(BlockLocation {
                     segment,
                     block,
                     opened,
                 }));
             }
-            // The queue's last offsets in this segment had no sound message.
+            // The queue's last offsets in this segment had no intact message, so continue in later segments.
             offset = opened.index.end_of(queue_id);
             low = segment + 1;
         }
@@ -158,14 +160,14 @@ impl Reader {
         mut low: usize,
         queue_id: i32,
         offset: i64,
-    ) -> io::Result<Option<(usize, Opened)>> {
+    ) -> io::Result<Option<(usize, OpenSegment)>> {
         let mut high = topic.segments.len();
         let mut found = None;
         while low < high {
-            let (number, opened) = self.open_any(topic, low..high).await?;
+            let (number, opened) = self.open_near_middle(topic, low..high).await?;
             if opened.index.end_of(queue_id) <= offset {
                 low = number + 1;
-            } else if opened.index.begins_by(queue_id, offset) {
+            } else if opened.index.starts_at_or_before(queue_id, offset) {
                 return Ok(Some((number, opened)));
             } else {
                 high = number;
@@ -176,11 +178,11 @@ impl Reader {
     }
 
     /// Opens the middle one of these segments. If that fails or stalls, it also tries others at doubling distances, up to both ends.
-    async fn open_any(
+    async fn open_near_middle(
         &self,
         topic: Topic<'_>,
         numbers: Range<usize>,
-    ) -> io::Result<(usize, Opened)> {
+    ) -> io::Result<(usize, OpenSegment)> {
         let middle = numbers.start.midpoint(numbers.end);
         if let Some(opened) = self
             .loader
@@ -204,9 +206,9 @@ impl Reader {
     }
 }
 
-/// Whether an error concerns one object, and not the whole place.
+/// Whether an error means that one object is missing or corrupt, rather than that the storage is failing.
 #[must_use]
-pub fn is_loss(error: &io::Error) -> bool {
+pub fn is_missing_or_corrupt(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::NotFound | io::ErrorKind::InvalidData

@@ -1,4 +1,5 @@
-//! Searches by time, by log offset and by key.
+//! Searches a topic's archived messages by store time, by commit log offset and by key. Each segment's index and key
+//! table narrow the search to the few blocks of records that must be downloaded.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,26 +9,26 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::message::RecordRef;
 
-use super::loader::Opened;
+use super::loader::OpenSegment;
 use super::{Reader, Topic};
 use crate::segment::Segment;
 use crate::segment::keys::{hash_of_key, hash_of_log_offset, keys_of, page_of};
 
-/// A search by key has so many requests under way.
-const SIDE_BY_SIDE: usize = 16;
+/// Maximum number of concurrent requests of a search by key.
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 /// A search by key looks at no more segments than this. Each costs two requests.
-const MOST_SEARCHED: usize = 1024;
-/// It ends when it has found so many bytes, which fill an answer.
-const MOST_FOUND_BYTES: usize = 16 << 20;
+const MAX_SEARCHED_SEGMENTS: usize = 1024;
+/// A search by key ends when it has found this many bytes, which fill a response.
+const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// What a search by key asks for.
 #[derive(Clone, Debug)]
 pub struct KeyQuery<'a> {
-    /// A unique key, or one word of `KEYS`.
+    /// A message's unique id, or one of the space-separated words of its `KEYS` property.
     pub key: &'a str,
-    /// The store times of the records.
+    /// The range of store times to search.
     pub times: RangeInclusive<i64>,
-    /// Their log offsets.
+    /// The range of commit log offsets to search.
     pub log: Range<i64>,
     /// The most records to return.
     pub max: usize,
@@ -44,16 +45,16 @@ impl KeyQuery<'_> {
 
 /// The newest records that a search has found, by log offset.
 #[derive(Default)]
-struct Newest {
+struct NewestMatches {
     records: BTreeMap<i64, Bytes>,
     bytes: usize,
     /// Once there are enough records, only those after this log offset matter.
-    enough_after: Option<i64>,
+    cutoff_offset: Option<i64>,
 }
 
-impl Newest {
-    fn wants(&self, log_offset: i64) -> bool {
-        self.enough_after.is_none_or(|oldest| log_offset > oldest)
+impl NewestMatches {
+    fn is_after_cutoff(&self, log_offset: i64) -> bool {
+        self.cutoff_offset.is_none_or(|oldest| log_offset > oldest)
     }
 
     fn add(&mut self, log_offset: i64, record: &[u8], max: usize) {
@@ -61,20 +62,21 @@ impl Newest {
         // A copy, so that the record does not keep its block in memory.
         self.records
             .insert(log_offset, Bytes::copy_from_slice(record));
-        while (self.records.len() > max || self.bytes > MOST_FOUND_BYTES)
+        while (self.records.len() > max || self.bytes > MAX_RESULT_BYTES)
             && let Some((oldest, record)) = self.records.pop_first()
         {
             self.bytes -= record.len();
-            self.enough_after = Some(oldest);
+            self.cutoff_offset = Some(oldest);
         }
         if self.records.len() == max {
-            self.enough_after = self.records.keys().next().copied();
+            self.cutoff_offset = self.records.keys().next().copied();
         }
     }
 }
 
 impl Reader {
-    /// The offset at which a queue reaches a time: the records before it were stored earlier. `None`: so were all of the topic's.
+    /// The first offset of a queue whose record was stored at or after `time_ms`. Returns `None` if all archived
+    /// records of the topic are older.
     pub async fn first_since(
         &self,
         topic: Topic<'_>,
@@ -96,7 +98,7 @@ impl Reader {
             return Ok(Some(opened.index.end_of(queue_id)));
         };
         if blocks[number].first_ms >= time_ms {
-            return Ok(Some(blocks[number].first));
+            return Ok(Some(blocks[number].first_offset));
         }
         let block = self.loader.block(&opened, number).wait().await?;
         let first = block
@@ -104,43 +106,45 @@ impl Reader {
             .iter()
             .find(|entry| entry.stored_ms >= time_ms);
         Ok(Some(
-            first.map_or(blocks[number].next, |entry| entry.offset),
+            first.map_or(blocks[number].end_offset, |entry| entry.offset),
         ))
     }
 
     /// The record that began at an offset of the log.
-    pub async fn record_at(&self, topic: Topic<'_>, at: i64) -> io::Result<Option<Bytes>> {
-        let number = topic.segments.partition_point(|segment| segment.to <= at);
+    pub async fn record_at(&self, topic: Topic<'_>, log_offset: i64) -> io::Result<Option<Bytes>> {
+        let number = topic
+            .segments
+            .partition_point(|segment| segment.to <= log_offset);
         let Some(segment) = topic
             .segments
             .get(number)
-            .filter(|segment| segment.from <= at)
+            .filter(|segment| segment.from <= log_offset)
         else {
             return Ok(None);
         };
         let opened = self.loader.open(topic.name, segment).await?;
-        let mut unread = Vec::new();
+        let mut uncached = Vec::new();
         for (number, info) in opened.index.blocks.iter().enumerate() {
-            if !(info.first_at..=info.last_at).contains(&at) {
+            if !(info.first_log_offset..=info.last_log_offset).contains(&log_offset) {
                 continue;
             }
-            // A message that is sent back has usually just been read.
+            // Try cached blocks first: a message that a consumer sends back for a retry has usually just been read.
             match self
                 .loader
                 .cached_block(&opened, number)
-                .map(|block| block.record_at(at))
+                .map(|block| block.record_at(log_offset))
             {
                 Some(Some(record)) => return Ok(Some(record)),
                 Some(None) => {}
-                None => unread.push(number),
+                None => uncached.push(number),
             }
         }
         for number in self
-            .with_hash(&opened, unread, hash_of_log_offset(at))
+            .filter_by_key_table(&opened, uncached, hash_of_log_offset(log_offset))
             .await?
         {
             let block = self.loader.block(&opened, number).wait().await?;
-            if let Some(record) = block.record_at(at) {
+            if let Some(record) = block.record_at(log_offset) {
                 return Ok(Some(record));
             }
         }
@@ -149,7 +153,11 @@ impl Reader {
 
     /// The newest records with a key, the oldest first. If there are too many segments to search and the newest have no such record, the
     /// error has the kind `QuotaExceeded`.
-    pub async fn with_key(&self, topic: Topic<'_>, query: &KeyQuery<'_>) -> io::Result<Vec<Bytes>> {
+    pub async fn find_by_key(
+        &self,
+        topic: Topic<'_>,
+        query: &KeyQuery<'_>,
+    ) -> io::Result<Vec<Bytes>> {
         let segments: Vec<&Segment> = topic
             .segments
             .iter()
@@ -160,11 +168,11 @@ impl Reader {
                     segment.from..=segment.to - 1,
                 )
             })
-            .take(MOST_SEARCHED + 1)
+            .take(MAX_SEARCHED_SEGMENTS + 1)
             .collect();
-        let (searched, unsearched) = segments.split_at(segments.len().min(MOST_SEARCHED));
-        let mut newest = Newest::default();
-        'search: for segments in searched.chunks(SIDE_BY_SIDE) {
+        let (searched, unsearched) = segments.split_at(segments.len().min(MAX_SEARCHED_SEGMENTS));
+        let mut newest = NewestMatches::default();
+        'search: for segments in searched.chunks(MAX_CONCURRENT_REQUESTS) {
             let lookups = join_all(
                 segments
                     .iter()
@@ -172,15 +180,16 @@ impl Reader {
             );
             for candidates in lookups.await {
                 let (opened, numbers) = candidates?;
-                self.collect(&opened, &numbers, query, &mut newest).await?;
-                if newest.enough_after.is_some() {
+                self.collect_matches(&opened, &numbers, query, &mut newest)
+                    .await?;
+                if newest.cutoff_offset.is_some() {
                     break 'search;
                 }
             }
         }
         if let Some(next) = unsearched.first().filter(|_| newest.records.is_empty()) {
             let text = format!(
-                "the key is not in the newest {MOST_SEARCHED} archived segments of this time range, and one query searches no more: ask \
+                "the key is not in the newest {MAX_SEARCHED_SEGMENTS} archived segments of this time range, and one query searches no more: ask \
                  again with the end time {}",
                 next.last_ms
             );
@@ -195,7 +204,7 @@ impl Reader {
         topic: &str,
         segment: &Segment,
         query: &KeyQuery<'_>,
-    ) -> io::Result<(Opened, Vec<usize>)> {
+    ) -> io::Result<(OpenSegment, Vec<usize>)> {
         let opened = self.loader.open(topic, segment).await?;
         let blocks = &opened.index.blocks;
         let mut numbers: Vec<_> = (0..blocks.len()).collect();
@@ -203,20 +212,20 @@ impl Reader {
             let block = &blocks[*number];
             query.overlaps(
                 block.first_ms..=block.last_ms,
-                block.first_at..=block.last_at,
+                block.first_log_offset..=block.last_log_offset,
             )
         });
         let mut numbers = self
-            .with_hash(&opened, numbers, hash_of_key(query.key.as_bytes()))
+            .filter_by_key_table(&opened, numbers, hash_of_key(query.key.as_bytes()))
             .await?;
-        numbers.sort_by_key(|number| std::cmp::Reverse(blocks[*number].last_at));
+        numbers.sort_by_key(|number| std::cmp::Reverse(blocks[*number].last_log_offset));
         Ok((opened, numbers))
     }
 
-    /// Those of these blocks that the key table does not rule out.
-    async fn with_hash(
+    /// Keeps the blocks in `numbers` that, according to the segment's key table, may contain `hash`.
+    async fn filter_by_key_table(
         &self,
-        opened: &Opened,
+        opened: &OpenSegment,
         mut numbers: Vec<usize>,
         hash: u32,
     ) -> io::Result<Vec<usize>> {
@@ -227,34 +236,38 @@ impl Reader {
                 .page(opened, page_of(hash, index.pages.len()))
                 .wait()
                 .await?;
-            numbers.retain(|number| index.blocks[*number].is_unlisted || page.has(hash, *number));
+            numbers.retain(|number| {
+                index.blocks[*number].keys_omitted || page.contains(hash, *number)
+            });
         }
         Ok(numbers)
     }
 
-    async fn collect(
+    async fn collect_matches(
         &self,
-        opened: &Opened,
+        opened: &OpenSegment,
         numbers: &[usize],
         query: &KeyQuery<'_>,
-        newest: &mut Newest,
+        newest: &mut NewestMatches,
     ) -> io::Result<()> {
-        for numbers in numbers.chunks(SIDE_BY_SIDE) {
+        for numbers in numbers.chunks(MAX_CONCURRENT_REQUESTS) {
             let parts: Vec<_> = numbers
                 .iter()
-                .filter(|number| newest.wants(opened.index.blocks[**number].last_at))
+                .filter(|number| {
+                    newest.is_after_cutoff(opened.index.blocks[**number].last_log_offset)
+                })
                 .map(|number| self.loader.block(opened, *number))
                 .collect();
             for part in parts {
                 let block = part.wait().await?;
                 for entry in block.entries_from(0).iter().rev() {
-                    let at = entry.log_offset;
-                    let is_wanted = newest.wants(at)
-                        && query.log.contains(&at)
+                    let log_offset = entry.log_offset;
+                    let is_in_range = newest.is_after_cutoff(log_offset)
+                        && query.log.contains(&log_offset)
                         && query.times.contains(&entry.stored_ms);
                     let record = block.record(entry);
-                    if is_wanted && has_key(&record, query.key) {
-                        newest.add(at, &record, query.max);
+                    if is_in_range && has_key(&record, query.key) {
+                        newest.add(log_offset, &record, query.max);
                     }
                 }
             }
@@ -265,5 +278,5 @@ impl Reader {
 
 fn has_key(record: &[u8], key: &str) -> bool {
     RecordRef::parse_slice(record)
-        .is_ok_and(|record| keys_of(&record).any(|own| own == key.as_bytes()))
+        .is_ok_and(|record| keys_of(&record).any(|record_key| record_key == key.as_bytes()))
 }

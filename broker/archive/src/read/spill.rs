@@ -1,5 +1,6 @@
-//! A temporary file for downloaded blocks, while more queues are read than the cache has blocks. Each pull would otherwise download its
-//! block again. The file is a ring of slots, and a block's checksum tells if its slot was overwritten meanwhile.
+//! A temporary local file that caches compressed blocks downloaded from the archive. It is used while more queues are
+//! being read than the memory cache holds blocks, since each pull would otherwise download its block again. The file is
+//! a ring of fixed-size slots, and a block's checksum reveals whether its slot was overwritten during a read.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,36 +16,37 @@ use tokio::runtime::Handle;
 use super::cache::Key;
 use crate::segment::{BLOCK_LENGTH, Block, BlockInfo};
 
-/// Packing makes random bytes a little longer. Longer blocks have a single record, which one pull takes.
+/// A block plus slack, as compression slightly expands random bytes. Longer blocks need no caching: they hold a single
+/// record, which one pull consumes.
 const SLOT_LENGTH: usize = BLOCK_LENGTH + 4096;
 const MAX_SLOTS: usize = 4096;
-/// So that fast readers do not overwrite the blocks of slow ones at once.
+/// Slots for each sequential reader, so that fast readers do not immediately overwrite the blocks of slow ones.
 const SLOTS_PER_STREAM: usize = 4;
 /// The file is closed after a period in which it was not needed.
-const PERIOD: Duration = Duration::from_secs(60);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Where a reader may keep blocks on a local disk.
 pub struct SpillSpace {
-    /// The file has no name there, so not even a crash leaves it behind.
+    /// The folder for the file. The file is unlinked right after its creation, so a crash does not leave it behind.
     pub folder: PathBuf,
-    /// How long the file may become now.
+    /// Returns the current limit on the file's size.
     pub max_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 pub(super) struct Spill {
     space: SpillSpace,
-    /// `None` while the cache is enough.
+    /// `None` while the memory cache is sufficient.
     ring: Mutex<Option<Ring>>,
 }
 
 #[derive(Default)]
 struct Ring {
     file: Option<Arc<File>>,
-    wanted_slots: usize,
+    target_slots: usize,
     slots: HashMap<Key, usize>,
     /// The reverse of `slots`.
     keys: HashMap<usize, Key>,
-    next: usize,
+    next_slot: usize,
     was_needed: bool,
 }
 
@@ -56,22 +58,22 @@ impl Spill {
         })
     }
 
-    /// Takes blocks from now on, for so many readers.
+    /// Starts spilling, and grows the ring to serve `streams` sequential readers.
     pub(super) fn activate(self: &Arc<Self>, streams: usize, runtime: &Handle) {
         let mut ring = self.ring.lock();
         let ring = ring.get_or_insert_with(|| {
             runtime.spawn(Self::close_when_idle(Arc::downgrade(self)));
             Ring::default()
         });
-        ring.wanted_slots = streams
+        ring.target_slots = streams
             .saturating_mul(SLOTS_PER_STREAM)
-            .clamp(ring.wanted_slots, MAX_SLOTS);
+            .clamp(ring.target_slots, MAX_SLOTS);
         ring.was_needed = true;
     }
 
     async fn close_when_idle(spill: Weak<Self>) {
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(IDLE_PERIOD).await;
             let Some(spill) = spill.upgrade() else {
                 return;
             };
@@ -96,38 +98,41 @@ impl Spill {
             .is_some()
     }
 
-    /// Waits for the disk. A failure only costs another download, and health tells of many such.
-    pub(super) fn put(&self, key: Key, packed: &[u8]) {
-        if packed.len() <= SLOT_LENGTH && self.try_put(key, packed).is_none() {
+    /// Stores a block; blocks on disk I/O. A failure only costs another download, and the health check reports frequent
+    /// repeated downloads.
+    pub(super) fn put(&self, key: Key, compressed: &[u8]) {
+        if compressed.len() <= SLOT_LENGTH && self.try_put(key, compressed).is_none() {
             self.with_ring(|ring| ring.slots.remove(&key));
         }
     }
 
-    fn try_put(&self, key: Key, packed: &[u8]) -> Option<()> {
+    fn try_put(&self, key: Key, compressed: &[u8]) -> Option<()> {
         let max_slots = (self.space.max_bytes)() as usize / SLOT_LENGTH;
         let slot = self.with_ring(|ring| {
-            let slot = ring.next.checked_rem(ring.wanted_slots.min(max_slots))?;
-            ring.next = slot + 1;
+            let slot = ring
+                .next_slot
+                .checked_rem(ring.target_slots.min(max_slots))?;
+            ring.next_slot = slot + 1;
             if let Some(overwritten) = ring.keys.insert(slot, key) {
                 ring.slots.remove(&overwritten);
             }
             ring.slots.insert(key, slot);
             Some(slot)
         })?;
-        self.file()?.write_all_at(packed, position(slot)).ok()
+        self.file()?.write_all_at(compressed, position(slot)).ok()
     }
 
-    /// Waits for the disk.
+    /// Reads a block; blocks on disk I/O. Returns `None` if the block is absent, unreadable or overwritten.
     pub(super) fn get(&self, key: Key, info: &BlockInfo) -> Option<Block> {
         let slot = self.with_ring(|ring| {
             ring.was_needed = true;
             ring.slots.get(&key).copied()
         })?;
-        let mut packed = vec![0; info.packed_length as usize];
+        let mut compressed = vec![0; info.compressed_length as usize];
         self.file()?
-            .read_exact_at(&mut packed, position(slot))
+            .read_exact_at(&mut compressed, position(slot))
             .ok()?;
-        Block::unpack(info, &packed).ok()
+        Block::decompress(info, &compressed).ok()
     }
 
     fn file(&self) -> Option<Arc<File>> {

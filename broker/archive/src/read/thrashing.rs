@@ -1,4 +1,5 @@
-//! Notices when the cache drops blocks that consumers are in the middle of. Each pull then downloads its block again.
+//! Detects thrashing of the archive's block cache: blocks are evicted while consumers are still reading them, so each
+//! pull downloads its block again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,50 +8,51 @@ use tokio::time::Instant;
 
 use super::cache::Key;
 
-/// So many repeated downloads within a [`PERIOD`] are reported, for as long again.
+/// This many repeated downloads within a [`PERIOD`] count as thrashing, which is then reported for one more period.
 const MIN_REPEATS: usize = 32;
 const PERIOD: Duration = Duration::from_secs(60);
-const MAX_BLOCKS: usize = 16_384;
+const MAX_TRACKED_BLOCKS: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Thrashing {
     period_start: Option<Instant>,
-    /// The offset at which each block was last missed.
+    /// The queue offset of the last cache miss in each block.
     misses: HashMap<Key, i64>,
     repeats: usize,
-    noticed: Option<Instant>,
+    detected_at: Option<Instant>,
 }
 
 impl Thrashing {
-    /// A consumer at this offset has to wait for its block.
+    /// Records a cache miss of a consumer that reads `block` at this queue offset.
     pub(super) fn record_miss(&mut self, block: Key, offset: i64) {
         let now = Instant::now();
         if self.period_start.is_none_or(|start| now - start >= PERIOD)
-            || self.misses.len() >= MAX_BLOCKS
+            || self.misses.len() >= MAX_TRACKED_BLOCKS
         {
             self.period_start = Some(now);
             self.misses.clear();
             self.repeats = 0;
         }
-        // A retry after a failure, or a second replay, does not miss further on in the block.
+        // Only a miss further on in the same block counts. A retry after a failure, or a second replay, misses at the
+        // same or an earlier offset.
         if self
             .misses
             .insert(block, offset)
-            .is_some_and(|before| before < offset)
+            .is_some_and(|previous_offset| previous_offset < offset)
         {
             self.repeats += 1;
             if self.repeats >= MIN_REPEATS {
-                self.noticed = Some(now);
+                self.detected_at = Some(now);
             }
         }
     }
 
-    /// The earlier misses will not repeat for long, because the blocks now go to the disk.
+    /// Discards the recorded misses. Called when blocks begin to spill to the local disk, which soon ends the repeats.
     pub(super) fn forget_misses(&mut self) {
         self.misses.clear();
     }
 
     pub(super) fn is_recent(&self) -> bool {
-        self.noticed.is_some_and(|time| time.elapsed() < PERIOD)
+        self.detected_at.is_some_and(|time| time.elapsed() < PERIOD)
     }
 }

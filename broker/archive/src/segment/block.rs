@@ -1,4 +1,5 @@
-//! A block: records of one queue, unpacked and checked.
+//! A block is the unit in which archive segments are compressed and cached: a run of records of one queue. This file
+//! verifies and decompresses a block, and looks up its records.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -8,17 +9,17 @@ use super::index::BlockInfo;
 /// One record of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its offset in its queue.
+    /// The record's queue offset.
     pub offset: i64,
-    /// The offset that it had in the log.
+    /// The record's original commit log offset.
     pub log_offset: i64,
-    /// Its store time.
+    /// The record's store time.
     pub stored_ms: i64,
     length: u32,
     start: u32,
 }
 
-/// At least one record, by rising offset. An offset between two of them had no sound message.
+/// One or more records in ascending queue offset. A skipped offset had no intact message when it was archived.
 #[derive(Debug)]
 pub struct Block {
     records: Bytes,
@@ -26,23 +27,23 @@ pub struct Block {
 }
 
 impl Block {
-    /// The error says what is damaged.
-    pub(crate) fn unpack(info: &BlockInfo, packed: &[u8]) -> Result<Self, String> {
-        let damaged = |how| {
+    /// Decompresses a block and verifies it against its index entry. The error describes the corruption.
+    pub(crate) fn decompress(info: &BlockInfo, compressed: &[u8]) -> Result<Self, String> {
+        let corrupt = |how| {
             format!(
                 "the block with the offsets {} to {} of queue {} {how}",
-                info.first,
-                info.next - 1,
+                info.first_offset,
+                info.end_offset - 1,
                 info.queue_id
             )
         };
-        if crc32fast::hash(packed) != info.checksum {
-            return Err(damaged("does not match its checksum"));
+        if crc32fast::hash(compressed) != info.checksum {
+            return Err(corrupt("does not match its checksum"));
         }
-        let records = lz4_flex::block::decompress(packed, info.length as usize);
-        let records = records.map_err(|_| damaged("cannot be unpacked"))?;
-        let entries = entries_of(info, &records)
-            .ok_or_else(|| damaged("has other records than the index says"))?;
+        let records = lz4_flex::block::decompress(compressed, info.length as usize);
+        let records = records.map_err(|_| corrupt("cannot be unpacked"))?;
+        let entries = parse_entries(info, &records)
+            .ok_or_else(|| corrupt("has other records than the index says"))?;
         Ok(Self {
             records: records.into(),
             entries,
@@ -55,7 +56,8 @@ impl Block {
         &self.entries[self.entries.partition_point(|entry| entry.offset < offset)..]
     }
 
-    /// The bytes of one of its entries, as the log had them. They keep the whole block in memory.
+    /// The bytes of an entry's record, as they were in the commit log. The returned slice keeps the whole block in
+    /// memory.
     #[must_use]
     pub fn record(&self, entry: &Entry) -> Bytes {
         self.records
@@ -69,12 +71,12 @@ impl Block {
         Some(self.record(&self.entries[found.ok()?]))
     }
 
-    pub(crate) fn memory(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.records.len() + size_of_val(&*self.entries)
     }
 }
 
-fn entries_of(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
+fn parse_entries(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity(records.len().min(info.count as usize));
     let mut start = 0;
     while start < records.len() {
@@ -91,9 +93,9 @@ fn entries_of(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
         });
         start += record.size();
     }
-    let fits = entries.len() == info.count as usize
-        && entries.first()?.offset == info.first
-        && entries.last()?.offset == info.next - 1
-        && entries.is_sorted_by(|one, next| one.offset < next.offset);
-    fits.then_some(entries)
+    let matches_index = entries.len() == info.count as usize
+        && entries.first()?.offset == info.first_offset
+        && entries.last()?.offset == info.end_offset - 1
+        && entries.is_sorted_by(|entry, next| entry.offset < next.offset);
+    matches_index.then_some(entries)
 }

@@ -1,4 +1,5 @@
-//! Reads a segment past the caches: to list it or its beginning again, or to verify it.
+//! Uncached operations on one archive segment (an object with a topic's records from a range of the commit log):
+//! describing it from its index, verifying its checksums, and copying a prefix of it.
 
 use std::io;
 use std::ops::Range;
@@ -10,15 +11,15 @@ use super::keys::Page;
 use super::{Block, SIGNATURE_LENGTH, Segment, SegmentWriter, signature};
 use crate::storage::{Object, Storage};
 
-/// So many bytes are read with one request.
+/// Bytes read with one request.
 const CHUNK_LENGTH: u64 = 4 << 20;
 
-/// What a segment says about itself.
+/// A segment's metadata, as read from its own index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// The topic of its records.
     pub topic: String,
-    /// Its entry for the broker's list.
+    /// The entry for the broker's segment list.
     pub segment: Segment,
     /// The id of each queue, with its first and its next offset. The range is empty if the queue has no record here.
     pub queues: Vec<(i32, Range<i64>)>,
@@ -30,9 +31,9 @@ impl Description {
     fn of(topic: &str, segment: Segment, index: &Index) -> Self {
         let offsets = |&(queue_id, end): &(i32, i64)| {
             let first = index.blocks[index.blocks_from(queue_id, 0)].first();
-            (queue_id, first.map_or(end, |block| block.first)..end)
+            (queue_id, first.map_or(end, |block| block.first_offset)..end)
         };
-        let (first_ms, last_ms) = index.times();
+        let (first_ms, last_ms) = index.time_range();
         Self {
             topic: topic.to_owned(),
             segment: Segment {
@@ -40,7 +41,7 @@ impl Description {
                 last_ms,
                 ..segment
             },
-            queues: index.ends.iter().map(offsets).collect(),
+            queues: index.queue_ends.iter().map(offsets).collect(),
             messages: index
                 .blocks
                 .iter()
@@ -50,50 +51,50 @@ impl Description {
     }
 }
 
-/// Reads the index of a listed object. `None`: its name is not that of a segment.
-pub async fn describe(place: &Storage, object: &Object) -> io::Result<Option<Description>> {
+/// Describes an object of a storage listing by reading its index. Returns `None` if its name is not a segment's.
+pub async fn describe(storage: &Storage, object: &Object) -> io::Result<Option<Description>> {
     let Some((topic, mut segment)) = Segment::of_object(object) else {
         return Ok(None);
     };
-    segment.index_length = Trailer::read(place, &object.name, object.length)
+    segment.index_length = Trailer::read(storage, &object.name, object.length)
         .await?
         .index_length;
-    let index = Index::read(place, &object.name, &segment).await?;
+    let index = Index::read(storage, &object.name, &segment).await?;
     Ok(Some(Description::of(topic, segment, &index)))
 }
 
 /// Reads and checks every byte of a segment.
-pub async fn verify(place: &Storage, topic: &str, segment: &Segment) -> io::Result<Description> {
+pub async fn verify(storage: &Storage, topic: &str, segment: &Segment) -> io::Result<Description> {
     let name = segment.name(topic);
-    let index = Index::read(place, &name, segment).await?;
-    let mut chunks = Chunks::new(place, &name, segment);
+    let index = Index::read(storage, &name, segment).await?;
+    let mut chunks = ChunkReader::new(storage, &name, segment);
     if chunks.read(0..SIGNATURE_LENGTH).await? != signature() {
-        return Err(place.corruption_error(&name, "it does not begin as a segment does"));
+        return Err(storage.corruption_error(&name, "it does not begin as a segment does"));
     }
     for &block in &index.blocks {
-        chunks.next_block(block).await?;
+        chunks.read_block(block).await?;
     }
     for page in &index.pages {
         Page::parse(page, chunks.read(page.range()).await?)
-            .map_err(|how| place.corruption_error(&name, how))?;
+            .map_err(|how| storage.corruption_error(&name, how))?;
     }
     Ok(Description::of(topic, *segment, &index))
 }
 
-/// Makes a segment with this mark of the records that another one has below a log offset.
-pub async fn copy_beginning(
-    place: &Storage,
-    whole: &Description,
+/// Builds a new segment from the records of `original` below a commit log offset. Returns its bytes and its metadata.
+pub async fn copy_prefix(
+    storage: &Storage,
+    original: &Description,
     below: i64,
-    mark: u64,
+    upload_id: u64,
 ) -> io::Result<(Bytes, Segment)> {
-    let Description { topic, segment, .. } = whole;
+    let Description { topic, segment, .. } = original;
     let name = segment.name(topic);
-    let index = Index::read(place, &name, segment).await?;
-    let mut chunks = Chunks::new(place, &name, segment);
-    let mut writer = SegmentWriter::new(topic, segment.from..below, mark);
+    let index = Index::read(storage, &name, segment).await?;
+    let mut chunks = ChunkReader::new(storage, &name, segment);
+    let mut writer = SegmentWriter::new(topic, segment.from..below, upload_id);
     for &info in &index.blocks {
-        let block = chunks.next_block(info).await?;
+        let block = chunks.read_block(info).await?;
         for entry in block.entries_from(0) {
             if entry.log_offset < below {
                 writer.push(&block.record(entry))?;
@@ -101,7 +102,7 @@ pub async fn copy_beginning(
         }
     }
     // A queue without a record in the copy ends where it begins in the original.
-    let starts = whole
+    let starts = original
         .queues
         .iter()
         .map(|(id, offsets)| (*id, offsets.start));
@@ -109,8 +110,8 @@ pub async fn copy_beginning(
 }
 
 /// Reads nearby ranges of an object with few requests.
-pub(super) struct Chunks {
-    place: Storage,
+pub(super) struct ChunkReader {
+    storage: Storage,
     name: String,
     length: u64,
     /// The last bytes that were read, and where they begin in the object.
@@ -118,10 +119,10 @@ pub(super) struct Chunks {
     start: u64,
 }
 
-impl Chunks {
-    pub(super) fn new(place: &Storage, name: &str, segment: &Segment) -> Self {
+impl ChunkReader {
+    pub(super) fn new(storage: &Storage, name: &str, segment: &Segment) -> Self {
         Self {
-            place: place.clone(),
+            storage: storage.clone(),
             name: name.to_owned(),
             length: segment.length,
             bytes: Bytes::new(),
@@ -129,21 +130,25 @@ impl Chunks {
         }
     }
 
-    async fn next_block(&mut self, info: BlockInfo) -> io::Result<Block> {
-        let packed = self.read(info.range()).await?;
-        let unpacked = self.place.compute(move || Block::unpack(&info, &packed));
-        unpacked.await?.map_err(|how| self.damaged(&how))
+    async fn read_block(&mut self, info: BlockInfo) -> io::Result<Block> {
+        let compressed = self.read(info.range()).await?;
+        let decompressed = self
+            .storage
+            .compute(move || Block::decompress(&info, &compressed));
+        decompressed
+            .await?
+            .map_err(|how| self.corruption_error(&how))
     }
 
-    pub(super) fn damaged(&self, how: &str) -> io::Error {
-        self.place.corruption_error(&self.name, how)
+    pub(super) fn corruption_error(&self, how: &str) -> io::Error {
+        self.storage.corruption_error(&self.name, how)
     }
 
     pub(super) async fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {
         if range.start < self.start || range.end > self.start + self.bytes.len() as u64 {
             let end = (range.start + CHUNK_LENGTH).min(self.length).max(range.end);
             self.bytes = Bytes::new();
-            self.bytes = self.place.read(&self.name, range.start..end).await?;
+            self.bytes = self.storage.read(&self.name, range.start..end).await?;
             self.start = range.start;
         }
         let within = (range.start - self.start) as usize..(range.end - self.start) as usize;

@@ -1,79 +1,91 @@
-//! The index at the end of a segment: where its queues end, and where its blocks and key pages are.
+//! Encodes, parses and validates the index at the end of an archive segment. The index has the end offset of each
+//! queue, and locates the segment's blocks (compressed records of one queue) and the pages of its key table (for
+//! lookups by key).
 
 use std::io;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, TryGetError};
 
-use super::keys::{KEY_LENGTH, PageInfo};
+use super::keys::{KEY_ENTRY_LENGTH, PageInfo};
 use super::{MAGIC, SIGNATURE_LENGTH, Segment, VERSION, signature};
 use crate::storage::Storage;
 
 /// Checksum, length of the index, magic and version.
 const TRAILER_LENGTH: usize = 16;
-/// Enough for a million blocks. Limits what a damaged trailer makes us read.
-const LONGEST: u32 = 80 << 20;
+/// Enough for a million blocks. Limits how much is read if the trailer is corrupt.
+const MAX_INDEX_LENGTH: u32 = 80 << 20;
 /// The flag of a block whose keys are not in the key table.
-const UNLISTED: u8 = 1;
+const FLAG_KEYS_OMITTED: u8 = 1;
 
+/// The index entry of one block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockInfo {
     pub(crate) queue_id: i32,
     /// The queue offset of the first record, and the one after the last.
-    pub(crate) first: i64,
-    pub(crate) next: i64,
+    pub(crate) first_offset: i64,
+    pub(crate) end_offset: i64,
     /// The log offsets of the first and the last record.
-    pub(crate) first_at: i64,
-    pub(crate) last_at: i64,
+    pub(crate) first_log_offset: i64,
+    pub(crate) last_log_offset: i64,
     /// The lowest and the highest store time.
     pub(crate) first_ms: i64,
     pub(crate) last_ms: i64,
     pub(crate) count: u32,
     pub(crate) length: u32,
-    pub(crate) packed_length: u32,
+    pub(crate) compressed_length: u32,
     pub(crate) checksum: u32,
-    pub(crate) is_unlisted: bool,
-    /// Where it begins in the object. It is not stored, since the blocks follow each other.
+    pub(crate) keys_omitted: bool,
+    /// The block's byte position in the object. It is not stored, since the blocks are contiguous.
     pub(crate) position: u64,
 }
 
 impl BlockInfo {
     pub(crate) fn range(&self) -> Range<u64> {
-        self.position..self.position + u64::from(self.packed_length)
+        self.position..self.position + u64::from(self.compressed_length)
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.queue_id);
         for number in [
-            self.first,
-            self.next,
-            self.first_at,
-            self.last_at,
+            self.first_offset,
+            self.end_offset,
+            self.first_log_offset,
+            self.last_log_offset,
             self.first_ms,
             self.last_ms,
         ] {
             out.put_i64(number);
         }
-        for number in [self.count, self.length, self.packed_length, self.checksum] {
+        for number in [
+            self.count,
+            self.length,
+            self.compressed_length,
+            self.checksum,
+        ] {
             out.put_u32(number);
         }
-        out.put_u8(if self.is_unlisted { UNLISTED } else { 0 });
+        out.put_u8(if self.keys_omitted {
+            FLAG_KEYS_OMITTED
+        } else {
+            0
+        });
     }
 
     fn parse(bytes: &mut &[u8], position: u64) -> Result<Self, TryGetError> {
         Ok(Self {
             queue_id: bytes.try_get_i32()?,
-            first: bytes.try_get_i64()?,
-            next: bytes.try_get_i64()?,
-            first_at: bytes.try_get_i64()?,
-            last_at: bytes.try_get_i64()?,
+            first_offset: bytes.try_get_i64()?,
+            end_offset: bytes.try_get_i64()?,
+            first_log_offset: bytes.try_get_i64()?,
+            last_log_offset: bytes.try_get_i64()?,
             first_ms: bytes.try_get_i64()?,
             last_ms: bytes.try_get_i64()?,
             count: bytes.try_get_u32()?,
             length: bytes.try_get_u32()?,
-            packed_length: bytes.try_get_u32()?,
+            compressed_length: bytes.try_get_u32()?,
             checksum: bytes.try_get_u32()?,
-            is_unlisted: bytes.try_get_u8()? & UNLISTED != 0,
+            keys_omitted: bytes.try_get_u8()? & FLAG_KEYS_OMITTED != 0,
             position,
         })
     }
@@ -81,27 +93,29 @@ impl BlockInfo {
 
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// The name of the object, so that one under another name is noticed.
+    /// The object's name, stored to detect an object that was copied or renamed to another segment's name.
     pub(crate) name: String,
     /// The id and the next offset of each queue, by id.
-    pub(crate) ends: Vec<(i32, i64)>,
-    /// By queue and offset.
+    pub(crate) queue_ends: Vec<(i32, i64)>,
+    /// Sorted by queue id and offset.
     pub(crate) blocks: Vec<BlockInfo>,
     pub(crate) pages: Vec<PageInfo>,
 }
 
 impl Index {
-    /// The offset with which a queue goes on after this segment.
+    /// The next offset of a queue after this segment, or 0 for an unknown queue.
     pub(crate) fn end_of(&self, queue_id: i32) -> i64 {
-        let found = self.ends.binary_search_by_key(&queue_id, |(id, _)| *id);
-        found.map_or(0, |at| self.ends[at].1)
+        let found = self
+            .queue_ends
+            .binary_search_by_key(&queue_id, |(id, _)| *id);
+        found.map_or(0, |at| self.queue_ends[at].1)
     }
 
     /// The numbers of a queue's blocks with records at or after an offset.
     pub(crate) fn blocks_from(&self, queue_id: i32, offset: i64) -> Range<usize> {
         let start = self
             .blocks
-            .partition_point(|block| (block.queue_id, block.next) <= (queue_id, offset));
+            .partition_point(|block| (block.queue_id, block.end_offset) <= (queue_id, offset));
         start
             ..self
                 .blocks
@@ -109,30 +123,30 @@ impl Index {
     }
 
     /// Whether a queue has a record here at or before an offset.
-    pub(crate) fn begins_by(&self, queue_id: i32, offset: i64) -> bool {
+    pub(crate) fn starts_at_or_before(&self, queue_id: i32, offset: i64) -> bool {
         let first = self.blocks[self.blocks_from(queue_id, 0)].first();
-        first.is_some_and(|block| block.first <= offset)
+        first.is_some_and(|block| block.first_offset <= offset)
     }
 
     /// The lowest and the highest store time.
-    pub(super) fn times(&self) -> (i64, i64) {
+    pub(super) fn time_range(&self) -> (i64, i64) {
         let first = self.blocks.iter().map(|block| block.first_ms).min();
         let last = self.blocks.iter().map(|block| block.last_ms).max();
         (first.unwrap_or(0), last.unwrap_or(0))
     }
 
-    pub(crate) fn memory(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.name.len()
-            + size_of_val(&*self.ends)
+            + size_of_val(&*self.queue_ends)
             + size_of_val(&*self.blocks)
             + size_of_val(&*self.pages)
     }
 
-    /// With the trailer.
+    /// Encodes the index, followed by the trailer.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        out.put_u32(self.ends.len() as u32);
-        for &(queue_id, end) in &self.ends {
+        out.put_u32(self.queue_ends.len() as u32);
+        for &(queue_id, end) in &self.queue_ends {
             out.put_i32(queue_id);
             out.put_i64(end);
         }
@@ -153,21 +167,21 @@ impl Index {
         out
     }
 
-    pub(crate) async fn read(place: &Storage, name: &str, segment: &Segment) -> io::Result<Self> {
+    pub(crate) async fn read(storage: &Storage, name: &str, segment: &Segment) -> io::Result<Self> {
         let start = segment.length.saturating_sub(segment.index_length.into());
-        let bytes = place.read(name, start..segment.length).await?;
-        let trailer = Trailer::parse(place, name, &bytes)?;
+        let bytes = storage.read(name, start..segment.length).await?;
+        let trailer = Trailer::parse(storage, name, &bytes)?;
         let body = &bytes[..bytes.len() - TRAILER_LENGTH];
         if trailer.index_length != segment.index_length || crc32fast::hash(body) != trailer.checksum
         {
-            return Err(place.corruption_error(name, "its index does not match its checksum"));
+            return Err(storage.corruption_error(name, "its index does not match its checksum"));
         }
         match Self::parse(body) {
             Ok(index) if index.name != name => {
-                Err(place.corruption_error(name, "it has the content of another segment"))
+                Err(storage.corruption_error(name, "it has the content of another segment"))
             }
-            Ok(index) if index.is_sound(start) => Ok(index),
-            _ => Err(place.corruption_error(name, "its index contradicts itself")),
+            Ok(index) if index.is_consistent(start) => Ok(index),
+            _ => Err(storage.corruption_error(name, "its index contradicts itself")),
         }
     }
 
@@ -175,7 +189,7 @@ impl Index {
         let mut index = Self::default();
         for _ in 0..bytes.try_get_u32()? {
             index
-                .ends
+                .queue_ends
                 .push((bytes.try_get_i32()?, bytes.try_get_i64()?));
         }
         let mut position = SIGNATURE_LENGTH;
@@ -193,25 +207,26 @@ impl Index {
                 count,
                 checksum,
             });
-            position += u64::from(count) * KEY_LENGTH as u64;
+            position += u64::from(count) * KEY_ENTRY_LENGTH as u64;
         }
         index.name = String::from_utf8_lossy(bytes).into_owned();
         Ok(index)
     }
 
     /// Whether searches can rely on this index, which begins at `start` of its object.
-    fn is_sound(&self, start: u64) -> bool {
-        let fits = |block: &BlockInfo| {
-            (0..block.next).contains(&block.first)
-                && block.next <= self.end_of(block.queue_id)
-                // LZ4 packs no better than this.
-                && block.length / 256 <= block.packed_length
+    fn is_consistent(&self, start: u64) -> bool {
+        let is_valid = |block: &BlockInfo| {
+            (0..block.end_offset).contains(&block.first_offset)
+                && block.end_offset <= self.end_of(block.queue_id)
+                // LZ4 cannot reach a higher compression ratio.
+                && block.length / 256 <= block.compressed_length
         };
-        self.ends.is_sorted_by(|one, next| one.0 < next.0)
-            && self
-                .blocks
-                .is_sorted_by(|one, next| (one.queue_id, one.next) <= (next.queue_id, next.first))
-            && self.blocks.iter().all(fits)
+        self.queue_ends
+            .is_sorted_by(|previous, next| previous.0 < next.0)
+            && self.blocks.is_sorted_by(|previous, next| {
+                (previous.queue_id, previous.end_offset) <= (next.queue_id, next.first_offset)
+            })
+            && self.blocks.iter().all(is_valid)
             && self
                 .pages
                 .last()
@@ -225,15 +240,15 @@ pub(super) struct Trailer {
 }
 
 impl Trailer {
-    /// Of an object with this length.
-    pub(super) async fn read(place: &Storage, name: &str, length: u64) -> io::Result<Self> {
+    /// Reads the trailer of an object that is `length` bytes long.
+    pub(super) async fn read(storage: &Storage, name: &str, length: u64) -> io::Result<Self> {
         let start = length.saturating_sub(TRAILER_LENGTH as u64);
-        Self::parse(place, name, &place.read(name, start..length).await?)
+        Self::parse(storage, name, &storage.read(name, start..length).await?)
     }
 
-    /// Of the last bytes of an object.
-    fn parse(place: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
-        let missing = || place.corruption_error(name, "it does not end as a segment does");
+    /// Parses the trailer at the end of `bytes`.
+    fn parse(storage: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
+        let missing = || storage.corruption_error(name, "it does not end as a segment does");
         let mut bytes = bytes
             .last_chunk::<TRAILER_LENGTH>()
             .ok_or_else(missing)?
@@ -246,11 +261,11 @@ impl Trailer {
         let version = bytes.get_u32();
         if version != VERSION {
             let text = format!(
-                "{place}/{name} has version {version} of the format, and this release reads version {VERSION}: use the release that wrote it"
+                "{storage}/{name} has version {version} of the format, and this release reads version {VERSION}: use the release that wrote it"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        if index_length > LONGEST {
+        if index_length > MAX_INDEX_LENGTH {
             return Err(missing());
         }
         Ok(Self {

@@ -1,4 +1,5 @@
-//! The key table: which blocks may have the record with a key or a log offset. The hash chooses a page, so a search reads only one.
+//! The key table of an archive segment. It maps the hash of a message key or of a commit log offset to the blocks of
+//! records that may contain the message. The table is split into pages by hash, so a lookup reads only one page.
 
 use std::ops::Range;
 
@@ -6,20 +7,20 @@ use bytes::{BufMut, Bytes};
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::properties::name;
 
-/// A hash and the number of a block.
-pub(super) const KEY_LENGTH: usize = 8;
-/// The most entries that a page has on average.
+/// Bytes of one table entry: a 32-bit hash and a 32-bit block number.
+pub(super) const KEY_ENTRY_LENGTH: usize = 8;
+/// Upper bound on the average number of entries in a page.
 const PAGE_ENTRIES: usize = 4096;
 
 pub(crate) fn hash_of_key(key: &[u8]) -> u32 {
     crc32fast::hash(key)
 }
 
-pub(crate) fn hash_of_log_offset(at: i64) -> u32 {
-    crc32fast::hash(&at.to_be_bytes())
+pub(crate) fn hash_of_log_offset(log_offset: i64) -> u32 {
+    crc32fast::hash(&log_offset.to_be_bytes())
 }
 
-/// The unique key and the words of `KEYS`, as the store's index has them.
+/// A record's keys: its unique id and the words of its `KEYS` property, as in the local store's key index.
 pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a [u8]> {
     let mut unique = None;
     let mut keys: &[u8] = &[];
@@ -36,14 +37,14 @@ pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a
     unique.into_iter().chain(words)
 }
 
-/// The number of the page for a hash, among so many pages.
-pub(crate) fn page_of(hash: u32, pages: usize) -> usize {
-    ((u64::from(hash) * pages as u64) >> 32) as usize
+/// The number of the page that holds a hash.
+pub(crate) fn page_of(hash: u32, page_count: usize) -> usize {
+    ((u64::from(hash) * page_count as u64) >> 32) as usize
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageInfo {
-    /// Where it begins in the object.
+    /// The page's byte position in the segment.
     pub(super) position: u64,
     pub(super) count: u32,
     pub(super) checksum: u32,
@@ -51,11 +52,11 @@ pub(crate) struct PageInfo {
 
 impl PageInfo {
     pub(crate) fn range(&self) -> Range<u64> {
-        self.position..self.position + u64::from(self.count) * KEY_LENGTH as u64
+        self.position..self.position + u64::from(self.count) * KEY_ENTRY_LENGTH as u64
     }
 }
 
-/// A page that has passed its check.
+/// A page of sorted entries whose checksum has been verified.
 pub(crate) struct Page(Bytes);
 
 impl Page {
@@ -66,14 +67,14 @@ impl Page {
         Ok(Self(bytes))
     }
 
-    pub(crate) fn has(&self, hash: u32, block: usize) -> bool {
-        let (entries, _) = self.0.as_chunks::<KEY_LENGTH>();
+    pub(crate) fn contains(&self, hash: u32, block: usize) -> bool {
+        let (entries, _) = self.0.as_chunks::<KEY_ENTRY_LENGTH>();
         entries
             .binary_search(&entry(hash, block).to_be_bytes())
             .is_ok()
     }
 
-    pub(crate) fn memory(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.0.len()
     }
 }
@@ -95,22 +96,22 @@ impl KeyTable {
     pub(super) fn encode(mut self, start: u64, out: &mut Vec<u8>) -> Vec<PageInfo> {
         self.0.sort_unstable();
         self.0.dedup();
-        out.reserve(self.0.len() * KEY_LENGTH);
-        let pages = self.0.len().div_ceil(PAGE_ENTRIES).max(1);
+        out.reserve(self.0.len() * KEY_ENTRY_LENGTH);
+        let page_count = self.0.len().div_ceil(PAGE_ENTRIES).max(1);
         let mut entries = self.0.into_iter().peekable();
         let encode_page = |number| {
             let from = out.len();
             while let Some(entry) =
-                entries.next_if(|entry| page_of((entry >> 32) as u32, pages) == number)
+                entries.next_if(|entry| page_of((entry >> 32) as u32, page_count) == number)
             {
                 out.put_u64(entry);
             }
             PageInfo {
                 position: start + from as u64,
-                count: ((out.len() - from) / KEY_LENGTH) as u32,
+                count: ((out.len() - from) / KEY_ENTRY_LENGTH) as u32,
                 checksum: crc32fast::hash(&out[from..]),
             }
         };
-        (0..pages).map(encode_page).collect()
+        (0..page_count).map(encode_page).collect()
     }
 }

@@ -1,4 +1,6 @@
-//! A segment: the records of one topic in a range of the log. `README.md` has the format.
+//! A segment is an immutable archive object with the records of one topic from a range of the commit log. It consists
+//! of compressed blocks, a key table and an index; `README.md` has the format. This file defines a segment's metadata
+//! and its object name.
 
 mod block;
 mod check;
@@ -10,7 +12,7 @@ mod writer;
 use crate::storage::Object;
 
 pub use self::block::{Block, Entry};
-pub use self::check::{Description, copy_beginning, describe, verify};
+pub use self::check::{Description, copy_prefix, describe, verify};
 pub(crate) use self::index::{BlockInfo, Index};
 pub use self::writer::SegmentWriter;
 
@@ -19,25 +21,27 @@ const MAGIC: [u8; 4] = *b"MQAR";
 const VERSION: u32 = 1;
 const SIGNATURE_LENGTH: u64 = 8;
 
-/// The most bytes of records in a block, unless it has only one. Each queue that is being read needs a block in the cache.
+/// Maximum bytes of records in a block, unless the block holds a single record. Each queue that is being read needs one
+/// block in the cache.
 pub(crate) const BLOCK_LENGTH: usize = 256 << 10;
 
 fn signature() -> Vec<u8> {
     [MAGIC, VERSION.to_be_bytes()].concat()
 }
 
-/// What a broker must remember of a segment.
+/// A segment's metadata, as kept in the broker's segment list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Segment {
-    /// Its records begin at or after this log offset.
+    /// Start of the commit log range in which the records begin (inclusive).
     pub from: i64,
-    /// They begin before this log offset.
+    /// End of that range (exclusive).
     pub to: i64,
-    /// Tells apart the uploads of one range. A name must never have two contents.
-    pub mark: u64,
+    /// A random id that distinguishes uploads of the same range, so that an object name never has two different
+    /// contents.
+    pub upload_id: u64,
     /// The lowest store time of its records; 0 if it has none.
     pub first_ms: i64,
-    /// The highest one.
+    /// The highest store time of its records.
     pub last_ms: i64,
     /// The length of the object.
     pub length: u64,
@@ -46,12 +50,12 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// The name of its object. The names of a topic sort as the log does.
+    /// The segment's object name. The names of a topic's segments sort in commit log order.
     #[must_use]
     pub fn name(&self, topic: &str) -> String {
         format!(
             "{topic}/{:020}-{:020}-{:016x}",
-            self.from, self.to, self.mark
+            self.from, self.to, self.upload_id
         )
     }
 
@@ -63,7 +67,7 @@ impl Segment {
         Some((topic, segment))
     }
 
-    /// The topic in a name, and a segment with the range and the mark.
+    /// Parses an object name into the topic and a segment in which only the range and the upload id are set.
     #[must_use]
     pub fn of_name(name: &str) -> Option<(&str, Self)> {
         let (topic, rest) = name.split_once('/')?;
@@ -71,7 +75,7 @@ impl Segment {
         let segment = Self {
             from: numbers.next()?.parse().ok()?,
             to: numbers.next()?.parse().ok()?,
-            mark: u64::from_str_radix(numbers.next()?, 16).ok()?,
+            upload_id: u64::from_str_radix(numbers.next()?, 16).ok()?,
             ..Self::default()
         };
         (segment.name(topic) == name).then_some((topic, segment))

@@ -168,7 +168,7 @@ impl Archiver {
             None => stored.objects.last(),
         };
         let retired = self.entry(topic).retired;
-        let is_retired = |segment: &Segment| retired.contains_key(&segment.mark);
+        let is_retired = |segment: &Segment| retired.contains_key(&segment.upload_id);
         // The outage may have left uploads that were never listed.
         last.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
@@ -200,7 +200,7 @@ impl Archiver {
         let mut notes = self.notes.lock().await;
         let open = self.open_note(&mut notes, &plan.topic).await?;
         for segment in &plan.segments {
-            open.note.abandoned.remove(&segment.mark);
+            open.note.abandoned.remove(&segment.upload_id);
         }
         open.note.expired.clear();
         self.save_note(&plan.topic, open).await
@@ -248,7 +248,7 @@ impl Archiver {
         lost.retain(|segment| {
             !overlaps(segments, segment)
                 && !overlaps(&entry.segments, segment)
-                && !entry.retired.contains_key(&segment.mark)
+                && !entry.retired.contains_key(&segment.upload_id)
         });
         let queues = ArchiveEdit::Queues(entry.queues.into_iter().collect());
         let edits = [
@@ -267,7 +267,7 @@ impl Archiver {
         // Those that stay are never retired, not even until the next record.
         outdated.retain(|old| {
             segments
-                .binary_search_by_key(&(old.from, old.mark), |new| (new.from, new.mark))
+                .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))
                 .is_err()
         });
         write_edits(

@@ -105,36 +105,36 @@ impl Archiver {
     fn candidates(&self, plan: &Plan, mut objects: Vec<Segment>) -> Vec<Segment> {
         let note = &plan.note;
         let entry = self.entry(&plan.topic);
-        objects.sort_unstable_by_key(|object| object.mark);
+        objects.sort_unstable_by_key(|object| object.upload_id);
         let kept = Vec::from_iter(
             entry
                 .segments
                 .iter()
                 .filter(|segment| {
                     objects
-                        .binary_search_by_key(&segment.mark, |object| object.mark)
+                        .binary_search_by_key(&segment.upload_id, |object| object.upload_id)
                         .is_ok()
                 })
                 .copied(),
         );
-        let listed: HashSet<u64> = kept.iter().map(|segment| segment.mark).collect();
+        let listed: HashSet<u64> = kept.iter().map(|segment| segment.upload_id).collect();
         let owners_end = objects
             .iter()
-            .filter(|object| !note.abandoned.contains_key(&object.mark))
+            .filter(|object| !note.abandoned.contains_key(&object.upload_id))
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
             // Once the adopter has archived messages of its own, these have the offsets.
             let is_superseded = note
                 .abandoned
-                .get(&object.mark)
+                .get(&object.upload_id)
                 .is_some_and(|fork| owners_end > Some(*fork));
             object.to > note.gone_below
                 && !is_superseded
-                && !entry.retired.contains_key(&object.mark)
-                && (listed.contains(&object.mark) || !overlaps(&kept, object))
+                && !entry.retired.contains_key(&object.upload_id)
+                && (listed.contains(&object.upload_id) || !overlaps(&kept, object))
         });
-        objects.sort_unstable_by_key(|object| (-object.to, object.from, object.mark));
+        objects.sort_unstable_by_key(|object| (-object.to, object.from, object.upload_id));
         objects
     }
 

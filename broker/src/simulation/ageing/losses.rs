@@ -135,7 +135,10 @@ fn body_that_lists(host: &Host, segment: &Segment) -> Option<u64> {
         Change::Archive {
             edit: ArchiveEdit::Added(added),
             ..
-        } => added.iter().map(|added| added.mark).eq([segment.mark]),
+        } => added
+            .iter()
+            .map(|added| added.upload_id)
+            .eq([segment.upload_id]),
         _ => false,
     };
     let log = host.broker().store.log();

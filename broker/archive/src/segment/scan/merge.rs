@@ -1,40 +1,42 @@
-//! Goes through the log of one topic, with those segments open that cover the present offset.
+//! Merges the archive segments of one topic for a scan, so that the visitor gets each message once. It advances through
+//! the commit log offsets, keeping open the segments that cover the current offset.
 //!
-//! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker and its
-//! original have both gone on, and then have different records at the same offsets. So only equal bytes make a duplicate.
+//! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker
+//! and its original both kept running, and then have different records at the same offsets. So only byte-identical
+//! records count as duplicates.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-use super::source::Source;
+use super::source::SegmentCursor;
 use super::tally::{Run, Summary, Tally};
 use super::{TopicFolder, Visitor};
 use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
-    sources: Vec<Source>,
+    sources: Vec<SegmentCursor>,
     /// The messages below this log offset are gone for good.
     start: i64,
-    /// The messages below this log offset are done.
+    /// The messages below this log offset have been visited.
     position: i64,
     tally: Tally<'v, V>,
 }
 
 impl<'v, V: Visitor> Merge<'v, V> {
     pub(super) async fn begin(
-        place: &Storage,
+        storage: &Storage,
         folder: TopicFolder,
         visitor: &'v mut V,
     ) -> io::Result<Self> {
-        let note = folder.note(place).await;
+        let manifest = folder.read_manifest(storage).await;
         let mut tally = Tally::new(folder, visitor);
-        match note {
-            Ok(note) => tally.note = note,
-            Err(error) => tally.unreadable(error)?,
+        match manifest {
+            Ok(manifest) => tally.manifest = manifest,
+            Err(error) => tally.record_unreadable(error)?,
         }
-        let start = tally.note.gone_below.max(tally.note.purged.below);
+        let start = tally.manifest.gone_below.max(tally.manifest.purged.below);
         Ok(Self {
             sources: Vec::new(),
             start,
@@ -43,10 +45,11 @@ impl<'v, V: Visitor> Merge<'v, V> {
         })
     }
 
+    /// Adds the next segment in name order, after visiting all messages before its start.
     pub(super) async fn add(
         &mut self,
         segment: &Segment,
-        source: io::Result<Source>,
+        source: io::Result<SegmentCursor>,
     ) -> io::Result<()> {
         if segment.to <= self.start {
             self.tally.end_segment(segment, &[]);
@@ -61,7 +64,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         match source {
             Ok(source) => self.sources.push(source),
             Err(error) => {
-                self.tally.unreadable(error)?;
+                self.tally.record_unreadable(error)?;
                 self.tally.end_segment(segment, &[]);
             }
         }
@@ -85,19 +88,20 @@ impl<'v, V: Visitor> Merge<'v, V> {
                 .sources
                 .extract_if(.., |source| source.segment.to <= end)
             {
-                self.tally.end_segment(&done.segment, &done.index.ends);
+                self.tally
+                    .end_segment(&done.segment, &done.index.queue_ends);
             }
             self.position = end;
         }
         Ok(())
     }
 
-    async fn visit_queue(&mut self, queue_id: i32, log: Range<i64>) -> io::Result<()> {
+    async fn visit_queue(&mut self, queue_id: i32, log_range: Range<i64>) -> io::Result<()> {
         for source in &mut self.sources {
-            source.select(queue_id, log.clone());
+            source.select(queue_id, log_range.clone());
         }
         loop {
-            self.load_blocks(&log).await?;
+            self.load_blocks(&log_range).await?;
             let heads = self
                 .sources
                 .iter()
@@ -123,25 +127,27 @@ impl<'v, V: Visitor> Merge<'v, V> {
         }
     }
 
-    /// Gives each source its next record, if it has one.
-    async fn load_blocks(&mut self, log: &Range<i64>) -> io::Result<()> {
+    /// Loads blocks until each source has a next record or is exhausted. Blocks that the visitor does not want are
+    /// counted from the index where possible.
+    async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {
             while let Some(block) = source.next_block() {
                 let stored_ms = block.first_ms..=block.last_ms;
                 if !is_in_overlap
-                    && is_run_within(&block, log)
+                    && is_contiguous_within(&block, log_range)
                     && !self.tally.visitor.wants(stored_ms.clone())
                 {
                     self.tally.count(&Run {
                         queue_id: block.queue_id,
-                        offsets: block.first..block.next,
+                        offsets: block.first_offset..block.end_offset,
                         stored_ms,
                         is_in_overlap,
                     });
                 } else if let Err(error) = source.load(&block).await {
-                    self.tally.expect(block.queue_id, block.first);
-                    self.tally.unreadable(error)?;
+                    self.tally
+                        .expected_offset(block.queue_id, block.first_offset);
+                    self.tally.record_unreadable(error)?;
                 }
             }
         }
@@ -149,9 +155,9 @@ impl<'v, V: Visitor> Merge<'v, V> {
     }
 }
 
-/// Whether a block has no hole, and lies in a range of the log.
-fn is_run_within(block: &BlockInfo, log: &Range<i64>) -> bool {
-    i64::from(block.count) == block.next - block.first
-        && log.contains(&block.first_at)
-        && log.contains(&block.last_at)
+/// Whether a block's queue offsets are consecutive, and all its records lie in `log_range`.
+fn is_contiguous_within(block: &BlockInfo, log_range: &Range<i64>) -> bool {
+    i64::from(block.count) == block.end_offset - block.first_offset
+        && log_range.contains(&block.first_log_offset)
+        && log_range.contains(&block.last_log_offset)
 }

@@ -1,4 +1,5 @@
-//! Reads an archive from its objects alone, without a broker's list. Its memory does not grow with the number of segments.
+//! Scans all messages of an archive from its objects alone, without a broker's segment list. The objects are segments,
+//! which hold the messages, and one manifest for each topic. Memory use does not grow with the number of segments.
 //!
 //! | module | what |
 //! |---|---|
@@ -19,26 +20,26 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 
 use self::merge::Merge;
-use self::source::Source;
+use self::source::SegmentCursor;
 pub use self::tally::Summary;
 use super::Segment;
 use crate::manifest::TopicManifest;
 use crate::storage::{Object, Storage};
 
-/// So many indexes are read at once.
+/// Maximum number of segment indexes that are read concurrently.
 const MAX_OPENING: usize = 8;
 
-/// The folder with the segments that one broker set has of one topic.
+/// The folder with one topic's segments from one broker set (a master and its slaves).
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicFolder {
-    /// The set's folder within the place. Empty if that is the place itself.
+    /// The broker set's folder, relative to the storage's root. Empty if it is the root.
     pub set: String,
     /// The topic's name.
     pub topic: String,
 }
 
 impl TopicFolder {
-    fn of_note(object: &Object) -> Option<Self> {
+    fn of_manifest(object: &Object) -> Option<Self> {
         let path = TopicManifest::topic_of(&object.name)?;
         let (set, topic) = path.rsplit_once('/').unwrap_or(("", path));
         Some(Self {
@@ -47,35 +48,35 @@ impl TopicFolder {
         })
     }
 
-    fn place_of_set(&self, whole: &Storage) -> Storage {
+    fn storage_of_set(&self, root: &Storage) -> Storage {
         match self.set.as_str() {
-            "" => whole.clone(),
-            set => whole.within(set),
+            "" => root.clone(),
+            set => root.within(set),
         }
     }
 
-    /// An empty note stands for a missing one.
-    async fn note(&self, whole: &Storage) -> io::Result<TopicManifest> {
-        let place = self.place_of_set(whole);
+    /// Reads the topic's manifest. Returns the default manifest if there is none.
+    async fn read_manifest(&self, root: &Storage) -> io::Result<TopicManifest> {
+        let storage = self.storage_of_set(root);
         let name = TopicManifest::name(&self.topic);
-        let Some(bytes) = place.get(&name).await? else {
+        let Some(bytes) = storage.get(&name).await? else {
             return Ok(TopicManifest::default());
         };
         TopicManifest::parse(&bytes).ok_or_else(|| {
-            place.corruption_error(&name, "purged messages cannot be told from others")
+            storage.corruption_error(&name, "purged messages cannot be told from others")
         })
     }
 }
 
 /// An object with the name of a segment.
-pub struct Listed {
-    /// Where it is.
+pub struct ListedSegment {
+    /// The folder that contains the object.
     pub folder: TopicFolder,
-    /// Only the range, the mark and the length are known.
+    /// Only the range, the upload id and the length are set.
     pub segment: Segment,
 }
 
-impl Listed {
+impl ListedSegment {
     fn of(object: &Object) -> Option<Self> {
         let (folder, _) = object.name.rsplit_once('/')?;
         let (set, name) = object
@@ -91,59 +92,66 @@ impl Listed {
     }
 }
 
-/// What a scan reports, and goes past.
+/// A problem that a scan reports before it continues.
 #[derive(Debug)]
 pub enum Fault {
-    /// No segment has a sound message at these offsets.
+    /// No segment has an intact message at these offsets.
     Hole {
         /// The queue.
         queue_id: i32,
-        /// Not empty.
+        /// The missing offsets, never empty.
         offsets: Range<i64>,
     },
-    /// An object or one of its blocks is damaged, or cannot be read.
+    /// An object or one of its blocks is corrupt, or cannot be read.
     Unreadable(io::Error),
 }
 
-/// Gets what a scan finds.
+/// Receives the messages, faults and progress of a scan.
 pub trait Visitor {
-    /// Whether it wants any message with these store times. Other blocks are counted from the index if possible.
+    /// Whether the visitor wants any message with these store times. Unwanted blocks are counted from the index if
+    /// possible, without reading them.
     fn wants(&self, stored_ms: RangeInclusive<i64>) -> bool;
-    /// The messages of a queue come in their order. An error ends the scan.
+    /// Called for each wanted message, in order within each queue. An error ends the scan.
     fn message(&mut self, folder: &TopicFolder, record: Bytes) -> io::Result<()>;
-    /// Something is lost or damaged.
+    /// Called when data is missing or corrupt.
     fn fault(&mut self, folder: &TopicFolder, fault: Fault);
-    /// A segment of this length is done.
+    /// Reports progress: a segment of this length has been scanned.
     fn advance(&mut self, bytes: u64);
 }
 
-/// The segments at any depth of a place, by folder and log offset.
-pub fn segments(place: &Storage, topic: Option<&str>) -> impl Stream<Item = io::Result<Listed>> {
-    segments_among(place.objects(), topic)
+/// Streams the segments at any depth of the storage, ordered by folder and log offset.
+pub fn segments(
+    storage: &Storage,
+    topic: Option<&str>,
+) -> impl Stream<Item = io::Result<ListedSegment>> {
+    segments_among(storage.objects(), topic)
 }
 
 fn segments_among(
     objects: impl Stream<Item = io::Result<Object>>,
     topic: Option<&str>,
-) -> impl Stream<Item = io::Result<Listed>> {
-    let is_wanted = move |listed: &Listed| topic.is_none_or(|topic| topic == listed.folder.topic);
-    objects.try_filter_map(move |object| ready(Ok(Listed::of(&object).filter(is_wanted))))
+) -> impl Stream<Item = io::Result<ListedSegment>> {
+    let matches_topic =
+        move |listed: &ListedSegment| topic.is_none_or(|topic| topic == listed.folder.topic);
+    objects
+        .try_filter_map(move |object| ready(Ok(ListedSegment::of(&object).filter(matches_topic))))
 }
 
 /// Visits the messages of these [`segments`], except those that were purged, or are gone for good in another way.
 pub async fn scan(
-    place: &Storage,
+    storage: &Storage,
     topic: Option<&str>,
     visitor: &mut impl Visitor,
 ) -> io::Result<Vec<Summary>> {
-    let open = async |listed: Listed| {
-        let source = Source::open(place, &listed).await;
+    let open = async |listed: ListedSegment| {
+        let source = SegmentCursor::open(storage, &listed).await;
         Ok((listed, source))
     };
-    let mut noted = BTreeSet::new();
-    let objects = place.objects().inspect_ok(|object| {
-        let folder = TopicFolder::of_note(object);
-        noted.extend(folder.filter(|folder| topic.is_none_or(|topic| topic == folder.topic)));
+    let mut with_manifest = BTreeSet::new();
+    let objects = storage.objects().inspect_ok(|object| {
+        let folder = TopicFolder::of_manifest(object);
+        with_manifest
+            .extend(folder.filter(|folder| topic.is_none_or(|topic| topic == folder.topic)));
     });
     let mut opened = Box::pin(
         segments_among(objects, topic)
@@ -154,7 +162,7 @@ pub async fn scan(
     let mut next = opened.try_next().await?;
     while let Some((first, _)) = &next {
         let folder = first.folder.clone();
-        let mut merge = Merge::begin(place, folder.clone(), visitor).await?;
+        let mut merge = Merge::begin(storage, folder.clone(), visitor).await?;
         while let Some((listed, source)) = next.take_if(|(listed, _)| listed.folder == folder) {
             merge.add(&listed.segment, source).await?;
             next = opened.try_next().await?;
@@ -163,11 +171,14 @@ pub async fn scan(
     }
     drop(opened);
     for summary in &summaries {
-        noted.remove(&summary.folder);
+        with_manifest.remove(&summary.folder);
     }
-    // These topics may have lost all their segments.
-    for folder in noted {
-        let summary = Merge::begin(place, folder, visitor).await?.finish().await?;
+    // The remaining topics have a manifest but no segment, so they may have lost all their segments.
+    for folder in with_manifest {
+        let summary = Merge::begin(storage, folder, visitor)
+            .await?
+            .finish()
+            .await?;
         summaries.extend((summary.missing > 0).then_some(summary));
     }
     Ok(summaries)

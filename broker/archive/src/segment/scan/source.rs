@@ -1,56 +1,58 @@
-//! The records of one segment, one queue at a time.
+//! A cursor over the records of one archive segment, used as an input when a scan merges segments. It reads one queue
+//! at a time, and keeps one decompressed block of records in memory.
 
 use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Listed;
-use crate::segment::check::Chunks;
+use super::ListedSegment;
+use crate::segment::check::ChunkReader;
 use crate::segment::index::Trailer;
 use crate::segment::{Block, BlockInfo, Entry, Index, Segment};
 use crate::storage::Storage;
 
-pub(super) struct Source {
+pub(super) struct SegmentCursor {
     pub(super) segment: Segment,
     pub(super) index: Index,
-    chunks: Chunks,
-    /// The selected log offsets, and the numbers of their blocks that are not read yet.
-    log: Range<i64>,
-    unread: Range<usize>,
+    chunks: ChunkReader,
+    /// The commit log range chosen by `select`.
+    log_range: Range<i64>,
+    /// The numbers of the selected blocks that are not loaded yet.
+    unread_blocks: Range<usize>,
     block: Option<Block>,
-    /// The queue offset from which `block` is not taken yet.
+    /// The queue offset of the next record to return from `block`.
     offset: i64,
     has_failed: bool,
 }
 
-impl Source {
-    pub(super) async fn open(whole: &Storage, listed: &Listed) -> io::Result<Self> {
-        let place = listed.folder.place_of_set(whole);
+impl SegmentCursor {
+    pub(super) async fn open(root: &Storage, listed: &ListedSegment) -> io::Result<Self> {
+        let storage = listed.folder.storage_of_set(root);
         let mut segment = listed.segment;
         let name = segment.name(&listed.folder.topic);
-        let trailer = Trailer::read(&place, &name, segment.length).await?;
+        let trailer = Trailer::read(&storage, &name, segment.length).await?;
         segment.index_length = trailer.index_length;
         Ok(Self {
-            index: Index::read(&place, &name, &segment).await?,
-            chunks: Chunks::new(&place, &name, &segment),
+            index: Index::read(&storage, &name, &segment).await?,
+            chunks: ChunkReader::new(&storage, &name, &segment),
             segment,
-            log: 0..0,
-            unread: 0..0,
+            log_range: 0..0,
+            unread_blocks: 0..0,
             block: None,
             offset: 0,
             has_failed: false,
         })
     }
 
-    /// Turns to the records of a queue in a range of the log.
-    pub(super) fn select(&mut self, queue_id: i32, log: Range<i64>) {
+    /// Positions the cursor on the records of a queue in a range of the commit log.
+    pub(super) fn select(&mut self, queue_id: i32, log_range: Range<i64>) {
         let numbers = self.index.blocks_from(queue_id, 0);
         let blocks = &self.index.blocks[numbers.clone()];
-        let first = blocks.partition_point(|block| block.last_at < log.start);
-        let end = blocks.partition_point(|block| block.first_at < log.end);
-        self.unread = numbers.start + first..numbers.start + end;
-        self.log = log;
+        let first = blocks.partition_point(|block| block.last_log_offset < log_range.start);
+        let end = blocks.partition_point(|block| block.first_log_offset < log_range.end);
+        self.unread_blocks = numbers.start + first..numbers.start + end;
+        self.log_range = log_range;
         self.block = None;
     }
 
@@ -59,23 +61,26 @@ impl Source {
         if self.has_failed || self.peek().is_some() {
             return None;
         }
-        self.unread.next().map(|number| self.index.blocks[number])
+        self.unread_blocks
+            .next()
+            .map(|number| self.index.blocks[number])
     }
 
     pub(super) async fn load(&mut self, info: &BlockInfo) -> io::Result<()> {
-        let packed = self.chunks.read(info.range()).await;
-        let packed = packed.inspect_err(|_| self.has_failed = true)?;
-        let block = Block::unpack(info, &packed).map_err(|how| self.chunks.damaged(&how))?;
+        let compressed = self.chunks.read(info.range()).await;
+        let compressed = compressed.inspect_err(|_| self.has_failed = true)?;
+        let block = Block::decompress(info, &compressed)
+            .map_err(|how| self.chunks.corruption_error(&how))?;
         let mut entries = block.entries_from(0).iter();
-        let first = entries.find(|entry| entry.log_offset >= self.log.start);
-        self.offset = first.map_or(info.next, |entry| entry.offset);
+        let first = entries.find(|entry| entry.log_offset >= self.log_range.start);
+        self.offset = first.map_or(info.end_offset, |entry| entry.offset);
         self.block = Some(block);
         Ok(())
     }
 
     pub(super) fn peek(&self) -> Option<Entry> {
         let entry = *self.block.as_ref()?.entries_from(self.offset).first()?;
-        (entry.log_offset < self.log.end).then_some(entry)
+        (entry.log_offset < self.log_range.end).then_some(entry)
     }
 
     pub(super) fn peek_record(&self) -> Option<Bytes> {

@@ -1,4 +1,5 @@
-//! Counts the messages of a topic, and finds the holes between them.
+//! Counts a topic's messages during a scan of the archive, and reports holes: queue offsets that should be archived but
+//! are in no segment.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,8 +9,8 @@ use super::{Fault, TopicFolder, Visitor};
 use crate::manifest::TopicManifest;
 use crate::segment::Segment;
 
-/// After so many reads in a row without an answer, the whole place counts as out of reach.
-const MAX_UNANSWERED: u32 = 3;
+/// After this many consecutive connection failures, the storage counts as unreachable.
+const MAX_CONNECTION_FAILURES: u32 = 3;
 
 /// What a scan has found in one folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,13 +19,13 @@ pub struct Summary {
     pub folder: TopicFolder,
     /// The number of objects.
     pub segments: u64,
-    /// Their length.
+    /// The total size of the objects.
     pub bytes: u64,
-    /// Without duplicates.
+    /// The number of messages, without duplicates.
     pub messages: u64,
     /// The lowest store time.
     pub first_ms: Option<i64>,
-    /// The highest one.
+    /// The highest store time.
     pub last_ms: Option<i64>,
     /// The number of offsets in holes.
     pub missing: u64,
@@ -46,10 +47,10 @@ pub(super) struct Run {
 pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
-    pub(super) note: TopicManifest,
-    /// The offset with which each queue should go on.
-    next: BTreeMap<i32, i64>,
-    unanswered: u32,
+    pub(super) manifest: TopicManifest,
+    /// The next expected offset of each queue.
+    next_offsets: BTreeMap<i32, i64>,
+    connection_failures: u32,
 }
 
 impl<'v, V: Visitor> Tally<'v, V> {
@@ -60,19 +61,20 @@ impl<'v, V: Visitor> Tally<'v, V> {
                 folder,
                 ..Summary::default()
             },
-            note: TopicManifest::default(),
-            next: BTreeMap::new(),
-            unanswered: 0,
+            manifest: TopicManifest::default(),
+            next_offsets: BTreeMap::new(),
+            connection_failures: 0,
         }
     }
 
     pub(super) fn count(&mut self, run: &Run) {
-        self.unanswered = 0;
-        let expected = self.expect(run.queue_id, run.offsets.start);
+        self.connection_failures = 0;
+        let expected = self.expected_offset(run.queue_id, run.offsets.start);
         self.skip_to(run.queue_id, run.offsets.start);
-        // Where two logs alternate, the step from the one that is behind to the other is no hole.
+        // Overlapping segments of two diverged logs interleave. Do not move the expected offset back, or the jump to
+        // the leading log would look like a hole.
         if !run.is_in_overlap || run.offsets.end > expected {
-            self.next.insert(run.queue_id, run.offsets.end);
+            self.next_offsets.insert(run.queue_id, run.offsets.end);
         }
         let summary = &mut self.summary;
         summary.repeats_offsets |= run.offsets.start < expected;
@@ -86,21 +88,22 @@ impl<'v, V: Visitor> Tally<'v, V> {
         summary.last_ms = summary.last_ms.max(Some(*run.stored_ms.end()));
     }
 
-    /// The next offset of a queue. A new queue begins at `first`, unless the note knows of earlier messages that have not expired.
-    pub(super) fn expect(&mut self, queue_id: i32, first: i64) -> i64 {
-        *self.next.entry(queue_id).or_insert_with(|| {
-            let noted = self
-                .note
+    /// The next expected offset of a queue. A queue not seen before begins at `first`, unless the manifest records
+    /// earlier messages that have not expired.
+    pub(super) fn expected_offset(&mut self, queue_id: i32, first: i64) -> i64 {
+        *self.next_offsets.entry(queue_id).or_insert_with(|| {
+            let manifest_start = self
+                .manifest
                 .queues
                 .get(&queue_id)
                 .map_or(first, |offsets| offsets.start);
-            noted
-                .max(self.note.low_watermark.first_offset(queue_id))
+            manifest_start
+                .max(self.manifest.low_watermark.first_offset(queue_id))
                 .min(first)
         })
     }
 
-    /// `ends` has the offset with which each queue goes on.
+    /// Counts a finished segment. `ends` has each queue's next offset after that segment.
     pub(super) fn end_segment(&mut self, segment: &Segment, ends: &[(i32, i64)]) {
         for &(queue_id, end) in ends {
             self.skip_to(queue_id, end);
@@ -110,10 +113,11 @@ impl<'v, V: Visitor> Tally<'v, V> {
         self.visitor.advance(segment.length);
     }
 
-    /// Returns the error if the place is out of reach, as all further objects would fail too.
-    pub(super) fn unreadable(&mut self, error: io::Error) -> io::Result<()> {
-        self.unanswered += u32::from(error.kind() == io::ErrorKind::NotConnected);
-        if self.unanswered == MAX_UNANSWERED {
+    /// Reports an unreadable object or block. Returns the error if the storage is unreachable, as all further objects
+    /// would fail too.
+    pub(super) fn record_unreadable(&mut self, error: io::Error) -> io::Result<()> {
+        self.connection_failures += u32::from(error.kind() == io::ErrorKind::NotConnected);
+        if self.connection_failures == MAX_CONNECTION_FAILURES {
             return Err(error);
         }
         self.summary.unreadable += 1;
@@ -122,20 +126,21 @@ impl<'v, V: Visitor> Tally<'v, V> {
         Ok(())
     }
 
-    /// The note may know of messages behind the last segment.
+    /// Returns the summary, after reporting as holes any offsets that the manifest records beyond the last segment.
     pub(super) fn finish(mut self) -> Summary {
-        for (queue_id, offsets) in self.note.queues.clone() {
+        for (queue_id, offsets) in self.manifest.queues.clone() {
             self.skip_to(queue_id, offsets.end);
         }
         self.summary
     }
 
+    /// Advances a queue to `offset`, and reports the skipped offsets above the low watermark as a hole.
     fn skip_to(&mut self, queue_id: i32, offset: i64) {
         let offsets = self
-            .expect(queue_id, offset)
-            .max(self.note.low_watermark.first_offset(queue_id))..offset;
+            .expected_offset(queue_id, offset)
+            .max(self.manifest.low_watermark.first_offset(queue_id))..offset;
         if !offsets.is_empty() {
-            self.next.insert(queue_id, offset);
+            self.next_offsets.insert(queue_id, offset);
             self.summary.missing += offset.abs_diff(offsets.start);
             self.visitor
                 .fault(&self.summary.folder, Fault::Hole { queue_id, offsets });
