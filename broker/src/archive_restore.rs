@@ -1,5 +1,6 @@
-//! `mqbroker --restore-archive`. It builds a broker without sockets and tasks, so that no producer or timer takes an offset that the
-//! archive has used.
+//! Implements `mqbroker --restore-archive`, which makes an archive's messages readable from an empty or outdated store.
+//! It builds a broker without sockets and background tasks, so that no producer or timer can take an offset that the
+//! archive has already used.
 
 use std::sync::Arc;
 
@@ -26,34 +27,35 @@ pub fn restore_archive(
     environment: &Environment,
     report: &mut dyn FnMut(String),
 ) -> Result<(), StartError> {
-    let keys = config.to_arc();
-    if keys.is_slave() && !keys.store.enable_controller_mode {
+    let settings = config.to_arc();
+    if settings.is_slave() && !settings.store.enable_controller_mode {
         return Err(StartError::Setting(
             "a slave copies its master: run --restore-archive with the master's options".to_owned(),
         ));
     }
-    let place = open_place(&keys, environment)?.ok_or_else(|| {
+    let storage = open_place(&settings, environment)?.ok_or_else(|| {
         StartError::Setting("--restore-archive needs archiveLocation: give the options with which the broker starts".to_owned())
     })?;
-    report(format!("Listing {place}"));
+    report(format!("Listing {storage}"));
     let inventory = Handle::current()
-        .block_on(Inventory::take(&place))
-        .map_err(refused)?;
+        .block_on(Inventory::take(&storage))
+        .map_err(to_start_error)?;
     report(format!(
         "Opening {}",
-        keys.store.store_path_root_dir.display()
+        settings.store.store_path_root_dir.display()
     ));
-    begin_empty_log(&keys, environment, inventory.log_end())?;
-    let broker = lone_master(config, environment, place)?;
+    begin_empty_log(&settings, environment, inventory.log_end())?;
+    let broker = standalone_master(config, environment, storage)?;
     let restored = broker
         .replication
         .tend_journal()
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
-        // The next start cannot tell that the store comes from a backup, whose messages may have a longer time.
+        // Record the retention settings now: the next start cannot tell that the store comes from a backup, whose
+        // messages may have a longer retention time.
         .and_then(|()| broker.log.record_expiry_terms());
     broker.log.export_all();
     let closed = broker.store.close();
-    restored.map_err(refused)?;
+    restored.map_err(to_start_error)?;
     closed?;
     report(
         "The archive is restored. Start this broker, and then its slaves with empty stores."
@@ -62,19 +64,19 @@ pub fn restore_archive(
     Ok(())
 }
 
-fn refused(refusal: Refusal) -> StartError {
+fn to_start_error(refusal: Refusal) -> StartError {
     StartError::Setting(refusal.remark.into_owned())
 }
 
-/// An empty log can begin anywhere, and so needs no padding.
+/// If the commit log is empty, makes it start above the offset `above`. That avoids padding it up to the archive's end.
 fn begin_empty_log(
-    keys: &BrokerConfig,
+    settings: &BrokerConfig,
     environment: &Environment,
     above: i64,
 ) -> Result<(), StartError> {
     let config = StoreConfig {
         role: StoreRole::Slave,
-        ..keys.store_config()
+        ..settings.store_config()
     };
     let store = Store::open_on(
         &config,
@@ -88,38 +90,38 @@ fn begin_empty_log(
     Ok(store.close()?)
 }
 
-/// A master that needs neither slaves nor an election.
-fn lone_master(
+/// Builds a master that needs neither slaves nor an election.
+fn standalone_master(
     config: Config<BrokerConfig>,
     environment: &Environment,
-    place: Storage,
+    storage: Storage,
 ) -> Result<Arc<Broker>, StartError> {
     let role_files = RoleFiles::open(&config.to_arc())
         .map_err(|error| StartError::Setting(error.to_string()))?;
-    config.override_with(|keys| {
-        keys.store.enable_controller_mode = false;
-        keys.store.broker_role = BrokerRole::AsyncMaster;
-        keys.store.min_in_sync_replicas = 1;
+    config.override_with(|settings| {
+        settings.store.enable_controller_mode = false;
+        settings.store.broker_role = BrokerRole::AsyncMaster;
+        settings.store.min_in_sync_replicas = 1;
     });
-    let keys = config.to_arc();
-    let client = client_of(&keys)?;
+    let settings = config.to_arc();
+    let client = client_of(&settings)?;
     let mut opener = Opener {
-        keys: &keys,
-        store_config: keys.store_config(),
+        keys: &settings,
+        store_config: settings.store_config(),
         environment,
         peers: &RemotePeers(client.clone()),
         progress: &mut |_| {},
     };
     let parts = Parts {
-        identity: Handle::current().block_on(identity(&keys, 0, 0))?,
+        identity: Handle::current().block_on(identity(&settings, 0, 0))?,
         clock: environment.clock.clone(),
         timings: environment.timings,
         started_ms: environment.clock.now_ms(),
-        delay_levels: DelayLevels::parse(&keys.store.message_delay_level)
+        delay_levels: DelayLevels::parse(&settings.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?,
         opened: opener.open()?,
         access: None,
-        archive_place: Some(place),
+        archive_place: Some(storage),
         config,
         role_files,
         client,

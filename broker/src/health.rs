@@ -106,7 +106,7 @@ impl Broker {
             (Kind::Offsets, self.positions.new_sets.trouble()),
             // A filter server may be started only when its broker is ready.
             (Kind::Filters, self.filters.trouble()),
-            (Kind::Archive, self.archive_reads.cache_shortage()),
+            (Kind::Archive, self.archive_reads.cache_warning()),
             (Kind::Access, self.replication.users_warning()),
             (Kind::Store, deleted_log_file(&self.store)),
             (Kind::Store, losses.end),

@@ -1,4 +1,6 @@
-//! A hole is a range of queue offsets that no listed segment has, and whose loss is not counted. Readers stop at it.
+//! Detects holes in the archive. A hole is a range of queue offsets that is in no segment of the broker's segment list,
+//! and is not recorded as lost either. Readers skip recorded losses, but get an error at a hole, so that no message is
+//! skipped silently.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,67 +39,74 @@ impl Hole {
 
 impl ArchiveReads {
     /// Awaits the read of a block, and fails if that would skip a hole.
-    pub(super) async fn unless_in_hole(
+    pub(super) async fn read_unless_in_hole(
         &self,
         topic: &str,
-        at: Hole,
+        position: Hole,
         read: impl Future<Output = io::Result<Option<Arc<Block>>>>,
     ) -> io::Result<Option<Arc<Block>>> {
-        let is_archived = at.offset < self.offsets(topic, at.queue_id).end;
+        let is_archived = position.offset < self.offsets(topic, position.queue_id).end;
         let block = if is_archived { read.await? } else { None };
         let first = block
             .as_ref()
             .and_then(|block| block.entries_from(0).first());
-        if first.is_none_or(|first| first.offset > at.offset) && self.is_hole(topic, at).await? {
-            return Err(io::Error::new(io::ErrorKind::NotFound, at.explain(topic)));
+        if first.is_none_or(|first| first.offset > position.offset)
+            && self.is_hole(topic, position).await?
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                position.explain(topic),
+            ));
         }
         Ok(block)
     }
 
     /// Checks an offset that the archive should have, and updates [`Self::holes`].
-    pub(crate) async fn is_hole(&self, topic: &str, at: Hole) -> io::Result<bool> {
-        let is_hole = self.is_uncounted_gap(topic, at).await?;
+    pub(crate) async fn is_hole(&self, topic: &str, position: Hole) -> io::Result<bool> {
+        let is_hole = self.is_unrecorded_gap(topic, position).await?;
         let mut holes = self.holes.lock();
         if is_hole {
-            holes.insert(topic.to_owned(), at);
-        } else if holes.get(topic) == Some(&at) {
+            holes.insert(topic.to_owned(), position);
+        } else if holes.get(topic) == Some(&position) {
             holes.remove(topic);
         }
         Ok(is_hole)
     }
 
-    /// One hole of each topic in which some were met.
+    /// The most recently detected hole of each topic that has one.
     pub(crate) fn holes(&self) -> BTreeMap<String, Hole> {
         self.holes.lock().clone()
     }
 
-    async fn is_uncounted_gap(&self, name: &str, at: Hole) -> io::Result<bool> {
+    async fn is_unrecorded_gap(&self, name: &str, position: Hole) -> io::Result<bool> {
         let entry = self.archived.look(name, Clone::clone).unwrap_or_default();
-        let offsets = self.offsets(name, at.queue_id);
-        let offset = entry.losses.skip_lost(at.queue_id, at.offset);
-        let goes_on_in_log = offset >= offsets.end && (entry.hours == 0 || offset > at.offset);
-        if goes_on_in_log || offsets.is_empty() || at.offset < offsets.start {
+        let offsets = self.offsets(name, position.queue_id);
+        let offset = entry.losses.skip_lost(position.queue_id, position.offset);
+        let continues_in_local_log =
+            offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
+        if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
             return Ok(false);
         }
-        let topic = self.live(name, &entry.segments);
+        let topic = self.unexpired(name, &entry.segments);
         if entry.unlocated_losses() > 0 {
             return self
-                .is_beyond_count(topic, &entry, Hole { offset, ..at })
+                .exceeds_recorded_losses(topic, &entry, Hole { offset, ..position })
                 .await;
         }
         Ok(self
             .reader()?
-            .gap_at(topic, at.queue_id, offset)
+            .gap_at(topic, position.queue_id, offset)
             .await?
             .is_some())
     }
 
-    /// Whether an offset lies in a gap that the losses without known offsets cannot explain.
-    async fn is_beyond_count(
+    /// For a topic with losses that were recorded only as a count, without offsets: whether `position` lies in a gap
+    /// that those losses cannot explain.
+    async fn exceeds_recorded_losses(
         &self,
         topic: Topic<'_>,
         entry: &ArchivedTopic,
-        at: Hole,
+        position: Hole,
     ) -> io::Result<bool> {
         if topic
             .segments
@@ -107,14 +116,21 @@ impl ArchiveReads {
             return Ok(false);
         }
         let reader = self.reader()?;
-        match reader.gap_at(topic, at.queue_id, at.offset).await? {
+        match reader
+            .gap_at(topic, position.queue_id, position.offset)
+            .await?
+        {
             None => Ok(false),
             Some(Gap::After(end)) if (1..=end).contains(&entry.skipped_to) => Ok(true),
             Some(_) => {
-                let block = reader.block_from(topic, at.queue_id, at.offset).await?;
+                let block = reader
+                    .block_from(topic, position.queue_id, position.offset)
+                    .await?;
                 let next = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
                 Ok(next.map_or(entry.skipped_to == 0, |next| {
-                    entry.losses.count_not_lost(at.queue_id, at.offset..next)
+                    entry
+                        .losses
+                        .count_not_lost(position.queue_id, position.offset..next)
                         > entry.unlocated_losses()
                 }))
             }

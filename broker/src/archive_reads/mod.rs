@@ -1,4 +1,5 @@
-//! Reads archived messages. The store's reader calls this service for the offsets that its queues lack.
+//! Reads messages from the archive, the long-term tier in S3 or a folder. The store's reader calls this service for
+//! offsets that its local queues no longer have.
 //!
 //! | module | what |
 //! |---|---|
@@ -30,31 +31,31 @@ use crate::config::BrokerConfig;
 use crate::state::{Archived, Floors, Tables};
 
 pub(crate) use holes::Hole;
-use waits::Waits;
-pub(crate) use waits::unanswered;
+use waits::BlockingReads;
+pub(crate) use waits::archive_timeout_error;
 
 /// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the cache.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-/// Downloaded blocks take only a small part of the free space, which the log needs more.
-const ROOM_PER_SPILLED_BYTE: u64 = 16;
+pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Downloaded blocks that spill to disk may use only 1/16 of the free space, which the commit log needs more.
+const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 
-/// The service. It holds no store, because the store holds it.
+/// The reading side of a broker's archive. It has no strong reference to the store, because the store owns it.
 #[derive(Debug)]
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
     reader: Option<Reader>,
     archived: Arc<Archived>,
-    floors: Arc<Floors>,
+    low_watermarks: Arc<Floors>,
     stopping: CancellationToken,
-    waits: Waits,
-    statistics: Mutex<times::Allowance>,
-    /// The last hole that was met in each topic.
+    waits: BlockingReads,
+    stats_wait_budget: Mutex<times::WaitBudget>,
+    /// The most recently detected hole (missing offsets not recorded as lost) of each topic.
     holes: Mutex<BTreeMap<String, Hole>>,
 }
 
 impl ArchiveReads {
     pub(crate) fn new(
-        place: Option<Storage>,
+        storage: Option<Storage>,
         config: &BrokerConfig,
         store: Weak<Store>,
         tables: &Tables,
@@ -68,20 +69,20 @@ impl ArchiveReads {
         };
         let space = SpillSpace {
             folder: config.store.store_path_root_dir.clone(),
-            max_bytes: Box::new(move || free_bytes() / ROOM_PER_SPILLED_BYTE),
+            max_bytes: Box::new(move || free_bytes() / FREE_BYTES_PER_SPILLED_BYTE),
         };
         Self {
-            reader: place.map(|place| Reader::with_spill(place, cache_bytes, Some(space))),
+            reader: storage.map(|storage| Reader::with_spill(storage, cache_bytes, Some(space))),
             archived: tables.archived.clone(),
-            floors: tables.floors.clone(),
+            low_watermarks: tables.floors.clone(),
             stopping,
-            waits: Waits::default(),
-            statistics: Mutex::default(),
+            waits: BlockingReads::default(),
+            stats_wait_budget: Mutex::default(),
             holes: Mutex::default(),
         }
     }
 
-    pub(crate) fn figures(&self) -> ReaderStats {
+    pub(crate) fn stats(&self) -> ReaderStats {
         self.reader.as_ref().map(Reader::stats).unwrap_or_default()
     }
 
@@ -90,8 +91,8 @@ impl ArchiveReads {
         self.reader.as_ref()?.failure()
     }
 
-    /// Says so if the cache is too small for the queues that are being read.
-    pub(crate) fn cache_shortage(&self) -> Option<String> {
+    /// Returns a warning if the cache is too small for the queues that are being read.
+    pub(crate) fn cache_warning(&self) -> Option<String> {
         let text = "archived messages are downloaded several times, because the cache is too small: raise archiveCacheBytes to 2 MiB \
                     for each queue that is read at once, and restart the broker";
         self.reader
@@ -100,21 +101,21 @@ impl ArchiveReads {
             .then(|| text.to_owned())
     }
 
-    /// Waits, without a thread, until a consumer's read at this offset finds its messages in memory.
+    /// Loads the messages at this offset into the cache asynchronously, so that a consumer's next read does not block.
     pub(crate) async fn load(
         &self,
         topic: &str,
         queue_id: i32,
         offset: i64,
-        until: Instant,
+        deadline: Instant,
     ) -> io::Result<()> {
         // A cache that is far too small could otherwise keep a caller loading for ever.
-        if Instant::now() >= until {
-            return Err(unanswered());
+        if Instant::now() >= deadline {
+            return Err(archive_timeout_error());
         }
         let loading = self.unless_stopping(self.stream_from(topic, queue_id, offset));
-        let loaded = tokio::time::timeout_at(until, loading).await;
-        loaded.map_err(|_| unanswered())?.map(drop)
+        let loaded = tokio::time::timeout_at(deadline, loading).await;
+        loaded.map_err(|_| archive_timeout_error())?.map(drop)
     }
 
     async fn unless_stopping<T>(&self, read: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -125,16 +126,16 @@ impl ArchiveReads {
         }
     }
 
-    /// Waits for a read on this thread.
+    /// Blocks the current thread until `read` completes or times out.
     fn wait<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         read: impl Future<Output = io::Result<T>>,
     ) -> Result<T, StoreError> {
-        let progress = || self.figures().read_bytes;
+        let progress = || self.stats().read_bytes;
         self.waits
-            .wait(patience, progress, self.unless_stopping(read))
-            .map_err(failed)
+            .wait(timeout, progress, self.unless_stopping(read))
+            .map_err(archive_read_error)
     }
 
     fn reader(&self) -> io::Result<&Reader> {
@@ -143,12 +144,13 @@ impl ArchiveReads {
         })
     }
 
-    /// The segments above a topic's floor. An expired one that is damaged must not stop readers.
-    pub(crate) fn live<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
-        let floor = self.floors.below(name);
+    /// The segments above a topic's low watermark. Expired segments are left out, so that a corrupt one cannot stop
+    /// readers.
+    pub(crate) fn unexpired<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
+        let low_watermark = self.low_watermarks.below(name);
         Topic {
             name,
-            segments: &segments[segments.partition_point(|segment| segment.to <= floor)..],
+            segments: &segments[segments.partition_point(|segment| segment.to <= low_watermark)..],
         }
     }
 
@@ -161,8 +163,8 @@ impl ArchiveReads {
         let segments = &self.archived.segments(name);
         let read = self
             .reader()?
-            .stream_from(self.live(name, segments), queue_id, offset);
-        self.unless_in_hole(name, Hole { queue_id, offset }, read)
+            .stream_from(self.unexpired(name, segments), queue_id, offset);
+        self.read_unless_in_hole(name, Hole { queue_id, offset }, read)
             .await
     }
 
@@ -175,8 +177,8 @@ impl ArchiveReads {
         let segments = &self.archived.segments(name);
         let read = self
             .reader()?
-            .block_from(self.live(name, segments), queue_id, offset);
-        self.unless_in_hole(name, Hole { queue_id, offset }, read)
+            .block_from(self.unexpired(name, segments), queue_id, offset);
+        self.read_unless_in_hole(name, Hole { queue_id, offset }, read)
             .await
     }
 
@@ -203,7 +205,11 @@ impl Archive for ArchiveReads {
             .archived
             .look(topic, |entry| entry.queues.get(&queue_id).cloned());
         match listed.flatten() {
-            Some(offsets) => offsets.start.max(self.floors.first(topic, queue_id))..offsets.end,
+            Some(offsets) => {
+                offsets
+                    .start
+                    .max(self.low_watermarks.first(topic, queue_id))..offsets.end
+            }
             None => 0..0,
         }
     }
@@ -221,7 +227,7 @@ impl Archive for ArchiveReads {
     ) -> Result<(), ReadError> {
         let offset = request.offset.get();
         let read = async {
-            // The broker's own looks at a single message ask for one byte.
+            // The broker's internal lookups of a single message ask for one byte, and need no read-ahead.
             if request.max_bytes > 1 {
                 self.stream_from(request.topic, request.queue_id, offset)
                     .await
@@ -231,11 +237,11 @@ impl Archive for ArchiveReads {
             }
         };
         let block = match blocking {
-            Blocking::Allowed => self.wait(PATIENCE, read)?,
+            Blocking::Allowed => self.wait(ARCHIVE_READ_TIMEOUT, read)?,
             Blocking::Refused => read
                 .now_or_never()
                 .ok_or(ReadError::WouldBlock)?
-                .map_err(failed)?,
+                .map_err(archive_read_error)?,
         };
         if let Some(block) = block {
             let mut entries = block.entries_from(offset).iter();
@@ -250,7 +256,10 @@ impl Archive for ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Result<Option<ArchivedRecord>, StoreError> {
-        self.wait(PATIENCE, self.record_in_queue(topic, queue_id, offset))
+        self.wait(
+            ARCHIVE_READ_TIMEOUT,
+            self.record_in_queue(topic, queue_id, offset),
+        )
     }
 
     fn first_since(
@@ -260,8 +269,9 @@ impl Archive for ArchiveReads {
         time_ms: i64,
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
-        let topic = self.live(name, segments);
-        // Consumers ask whether a queue began after some time, and start at its end if they get no answer.
+        let topic = self.unexpired(name, segments);
+        // Answer without a storage request if possible. Consumers ask whether a queue began after some time, and start
+        // at its end if the query fails.
         if topic
             .segments
             .first()
@@ -269,7 +279,7 @@ impl Archive for ArchiveReads {
         {
             return Ok(Some(self.offsets(name, queue_id).start));
         }
-        self.wait(PATIENCE, async {
+        self.wait(ARCHIVE_READ_TIMEOUT, async {
             self.reader()?.first_since(topic, queue_id, time_ms).await
         })
     }
@@ -285,6 +295,6 @@ fn record_of(block: &Block, entry: &Entry) -> ArchivedRecord {
 }
 
 /// A failure of the archive, as the store's reader reports it.
-pub(crate) fn failed(error: io::Error) -> StoreError {
+pub(crate) fn archive_read_error(error: io::Error) -> StoreError {
     StoreError::io("the archive", "read", error)
 }

@@ -1,4 +1,5 @@
-//! Finds archived messages by their offset in the log, and by key.
+//! Looks up messages by commit log offset and by key in the archive, the broker's long-term tier. The archive is
+//! organized by topic, so a lookup by offset may have to try several topics.
 
 use std::io;
 use std::time::Duration;
@@ -12,54 +13,62 @@ use minimq_store::{ReadError, Store, StoreError};
 
 use crate::log::records::message_at;
 
-use super::{ArchiveReads, PATIENCE};
+use super::{ARCHIVE_READ_TIMEOUT, ArchiveReads};
 
 /// The Java client waits 15 s for a query by key.
-const KEY_PATIENCE: Duration = Duration::from_secs(14);
-/// So many topics are searched at once for a log offset.
-const SIDE_BY_SIDE: usize = 16;
+const KEY_QUERY_TIMEOUT: Duration = Duration::from_secs(14);
+/// Maximum number of topics that are searched concurrently for a log offset.
+const MAX_CONCURRENT_TOPICS: usize = 16;
 
 impl ArchiveReads {
-    /// The message that a client names by its offset in the log, from there or from the archive. May wait for both.
+    /// Reads the message at a commit log offset, from the local log or else from the archive. May block on both.
     ///
-    /// `likely_topic` only saves requests: clients name a retry's first topic, or leave out their namespace.
+    /// `likely_topic` is a hint that saves requests. It can be wrong: clients name a retried message's original topic,
+    /// or leave out their namespace.
     pub(crate) fn message_at(
         &self,
         store: &Store,
-        at: i64,
+        log_offset: i64,
         likely_topic: Option<&str>,
     ) -> Result<Option<MessageView>, ReadError> {
-        if let Some(message) = message_at(store, at)? {
-            // A broker that ran before its archive was restored has used some log offsets again.
-            let rival =
-                likely_topic.filter(|topic| *topic != message.topic() && self.replaces(topic, at));
-            if let Some(topic) = rival
-                && let Some(record) = self.wait(PATIENCE, self.record_at(topic, at))?
+        if let Some(message) = message_at(store, log_offset)? {
+            // A broker that ran before its archive was restored has reused some log offsets. Prefer the archived
+            // message of the topic that the client names.
+            let restored_topic = likely_topic
+                .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
+            if let Some(topic) = restored_topic
+                && let Some(record) =
+                    self.wait(ARCHIVE_READ_TIMEOUT, self.record_at(topic, log_offset))?
             {
                 return Ok(MessageView::parse(record).ok());
             }
             return Ok(Some(message));
         }
-        let record = self.wait(PATIENCE, self.record_of_any_topic(at, likely_topic))?;
+        let record = self.wait(
+            ARCHIVE_READ_TIMEOUT,
+            self.record_of_any_topic(log_offset, likely_topic),
+        )?;
         Ok(record.and_then(|record| MessageView::parse(record).ok()))
     }
 
     async fn record_of_any_topic(
         &self,
-        at: i64,
+        log_offset: i64,
         likely_topic: Option<&str>,
     ) -> io::Result<Option<Bytes>> {
         if let Some(topic) = likely_topic
-            && let Ok(Some(record)) = self.record_at(topic, at).await
+            && let Ok(Some(record)) = self.record_at(topic, log_offset).await
         {
             return Ok(Some(record));
         }
         let mut topics = self.archived.topics();
-        topics.retain(|topic| self.may_have(topic, at));
-        // One topic's damaged segment must not hide another topic's message.
+        topics.retain(|topic| self.may_contain(topic, log_offset));
+        // One topic's corrupt segment must not hide another topic's message.
         let mut failure = None;
-        for topics in topics.chunks(SIDE_BY_SIDE) {
-            for found in join_all(topics.iter().map(|topic| self.record_at(topic, at))).await {
+        for topics in topics.chunks(MAX_CONCURRENT_TOPICS) {
+            for found in
+                join_all(topics.iter().map(|topic| self.record_at(topic, log_offset))).await
+            {
                 match found {
                     Ok(Some(record)) => return Ok(Some(record)),
                     Ok(None) => {}
@@ -70,38 +79,41 @@ impl ArchiveReads {
         failure.map_or(Ok(None), Err)
     }
 
-    fn may_have(&self, topic: &str, at: i64) -> bool {
+    fn may_contain(&self, topic: &str, log_offset: i64) -> bool {
         let segments = self.archived.segments(topic);
-        let next = segments.get(segments.partition_point(|segment| segment.to <= at));
-        next.is_some_and(|segment| segment.from <= at) && at >= self.floors.below(topic)
+        let next = segments.get(segments.partition_point(|segment| segment.to <= log_offset));
+        next.is_some_and(|segment| segment.from <= log_offset)
+            && log_offset >= self.low_watermarks.below(topic)
     }
 
-    async fn record_at(&self, name: &str, at: i64) -> io::Result<Option<Bytes>> {
-        if !self.may_have(name, at) {
+    async fn record_at(&self, name: &str, log_offset: i64) -> io::Result<Option<Bytes>> {
+        if !self.may_contain(name, log_offset) {
             return Ok(None);
         }
         let segments = &self.archived.segments(name);
-        self.reader()?.record_at(Topic { name, segments }, at).await
+        self.reader()?
+            .record_at(Topic { name, segments }, log_offset)
+            .await
     }
 
     /// Whether a topic has archived messages below a log offset.
-    pub(crate) fn has_below(&self, topic: &str, at: i64) -> bool {
+    pub(crate) fn has_below(&self, topic: &str, log_offset: i64) -> bool {
         let segments = self.archived.segments(topic);
         segments
             .first()
-            .is_some_and(|first| first.from.max(self.floors.below(topic)) < at)
+            .is_some_and(|first| first.from.max(self.low_watermarks.below(topic)) < log_offset)
     }
 
     /// The newest archived records with a key, the oldest first. May wait for the archive.
-    pub(crate) fn with_key(
+    pub(crate) fn find_by_key(
         &self,
         name: &str,
         query: KeyQuery<'_>,
     ) -> Result<Vec<Bytes>, StoreError> {
-        self.with_key_within(KEY_PATIENCE, name, query)
+        self.find_by_key_within(KEY_QUERY_TIMEOUT, name, query)
     }
 
-    pub(crate) fn with_key_within(
+    pub(crate) fn find_by_key_within(
         &self,
         timeout: Duration,
         name: &str,
@@ -110,7 +122,7 @@ impl ArchiveReads {
         if query.max == 0 || !self.has_below(name, query.log.end) {
             return Ok(Vec::new());
         }
-        query.log.start = query.log.start.max(self.floors.below(name));
+        query.log.start = query.log.start.max(self.low_watermarks.below(name));
         let segments = &self.archived.segments(name);
         self.wait(timeout, async {
             self.reader()?

@@ -1,4 +1,6 @@
-//! Store times for metrics and statistics. They are asked for often and for many queues, and are needed most during an outage.
+//! Looks up the store time of a message for metrics and admin statistics. These lookups are frequent, cover many
+//! queues, and matter most during an outage, so the time of an archived message is estimated rather than waited for at
+//! length.
 
 use std::time::Duration;
 
@@ -9,24 +11,24 @@ use crate::base::boot_time;
 
 use super::ArchiveReads;
 
-/// Statistics may wait this long for the archive in each [`PERIOD`]. Tools give up after 3 s.
-const ALLOWED: Duration = Duration::from_secs(1);
+/// Total time that statistics may wait for the archive in each [`PERIOD`]. Admin tools time out after 3 s.
+const MAX_WAIT_PER_PERIOD: Duration = Duration::from_secs(1);
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// How long statistics have waited in the present period.
 #[derive(Debug, Default)]
-pub(super) struct Allowance {
-    begun: Duration,
+pub(super) struct WaitBudget {
+    period_start: Duration,
     spent: Duration,
 }
 
-impl Allowance {
-    fn left(&mut self, now: Duration) -> Duration {
-        if now >= self.begun + PERIOD {
-            self.begun = now;
+impl WaitBudget {
+    fn remaining(&mut self, now: Duration) -> Duration {
+        if now >= self.period_start + PERIOD {
+            self.period_start = now;
             self.spent = Duration::ZERO;
         }
-        ALLOWED.saturating_sub(self.spent)
+        MAX_WAIT_PER_PERIOD.saturating_sub(self.spent)
     }
 }
 
@@ -55,13 +57,13 @@ impl ArchiveReads {
             return Ok(Some(local));
         }
         let estimate = self.estimate(topic, queue_id, offset);
-        let begun = boot_time();
-        let left = self.statistics.lock().left(begun);
-        if estimate.is_none() || left.is_zero() {
+        let started = boot_time();
+        let remaining = self.stats_wait_budget.lock().remaining(started);
+        if estimate.is_none() || remaining.is_zero() {
             return Ok(estimate);
         }
-        let record = self.wait(left, self.record_in_queue(topic, queue_id, offset));
-        self.statistics.lock().spent += boot_time().saturating_sub(begun);
+        let record = self.wait(remaining, self.record_in_queue(topic, queue_id, offset));
+        self.stats_wait_budget.lock().spent += boot_time().saturating_sub(started);
         Ok(record
             .ok()
             .flatten()
@@ -69,23 +71,25 @@ impl ArchiveReads {
             .or(estimate))
     }
 
-    /// Assumes that a queue's messages are spread evenly over the segments, and over the time of each.
+    /// Estimates an archived message's store time by interpolation, assuming that a queue's messages are spread evenly
+    /// over the segments and over each segment's time range.
     fn estimate(&self, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
         if !self.offsets(topic, queue_id).contains(&offset) {
             return None;
         }
         self.archived.look(topic, |entry| {
             let offsets = entry.queues.get(&queue_id)?;
-            let share =
+            let fraction =
                 (offset - offsets.start) as f64 / (offsets.end - 1 - offsets.start).max(1) as f64;
-            let position = share * entry.segments.len() as f64;
+            let position = fraction * entry.segments.len() as f64;
             let number = (position as usize).min(entry.segments.len().checked_sub(1)?);
             // A segment without records has no time.
             let segment = entry.segments[number..]
                 .iter()
                 .find(|segment| segment.last_ms > 0)?;
-            let within = (position - number as f64) * (segment.last_ms - segment.first_ms) as f64;
-            Some(segment.first_ms + within as i64)
+            let ms_into_segment =
+                (position - number as f64) * (segment.last_ms - segment.first_ms) as f64;
+            Some(segment.first_ms + ms_into_segment as i64)
         })?
     }
 }

@@ -1,4 +1,6 @@
-//! Lets threads wait for the archive. The journal needs threads of the same pool, so a stalled archive may hold only a few, briefly.
+//! Lets synchronous code block on a read of the archive, with a thread limit and a circuit breaker. The broker's
+//! journal needs threads from the same blocking pool, so a stalled archive may occupy only a few of them, and only
+//! briefly.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -13,34 +15,36 @@ use tokio::time::Instant;
 
 use crate::base::{Mutex, may_block};
 
-use super::PATIENCE;
+use super::ARCHIVE_READ_TIMEOUT;
 
 /// An eighth of the runtime's blocking pool.
-const MOST_THREADS: usize = 64;
-/// After a wait in which the archive has answered nobody, no thread waits for this long, or until it answers again.
-const PAUSE: Duration = Duration::from_secs(30);
+const MAX_BLOCKED_THREADS: usize = 64;
+/// After a timeout during which the archive answered no read at all, uncached reads fail at once for this long, or
+/// until it answers again.
+const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(super) struct Waits {
+pub(super) struct BlockingReads {
     threads: Semaphore,
-    /// When such a wait has ended, and the progress at that time.
-    stall: Mutex<Option<(Instant, u64)>>,
+    /// When a full-length wait last timed out, and the progress counter at the start of that wait.
+    last_stall: Mutex<Option<(Instant, u64)>>,
 }
 
-impl Default for Waits {
+impl Default for BlockingReads {
     fn default() -> Self {
         Self {
-            threads: Semaphore::new(MOST_THREADS),
-            stall: Mutex::default(),
+            threads: Semaphore::new(MAX_BLOCKED_THREADS),
+            last_stall: Mutex::default(),
         }
     }
 }
 
-impl Waits {
-    /// `progress` changes whenever the archive answers a read.
+impl BlockingReads {
+    /// Blocks until `read` completes or times out. `progress` returns a counter that changes whenever the archive
+    /// answers a read.
     pub(super) fn wait<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         progress: impl Fn() -> u64,
         read: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
@@ -51,31 +55,33 @@ impl Waits {
         // The simulation has one thread, which must also run the read.
         #[cfg(test)]
         if crate::base::time::SIMULATED.get().is_some() {
-            return Err(unanswered());
+            return Err(archive_timeout_error());
         }
-        let before = progress();
+        let progress_before = progress();
         if self
-            .stall
+            .last_stall
             .lock()
-            .is_some_and(|(since, seen)| seen == before && since.elapsed() < PAUSE)
+            .is_some_and(|(since, progress_at_stall)| {
+                progress_at_stall == progress_before && since.elapsed() < FAIL_FAST_PERIOD
+            })
         {
-            return Err(unanswered());
+            return Err(archive_timeout_error());
         }
-        let Ok(_thread) = self.threads.try_acquire() else {
+        let Ok(_permit) = self.threads.try_acquire() else {
             return Err(io::Error::other(format!(
-                "{MOST_THREADS} requests already wait for it: try again later"
+                "{MAX_BLOCKED_THREADS} requests already wait for it: try again later"
             )));
         };
-        may_block(|| block_on(read, patience)).unwrap_or_else(|| {
-            if patience >= PATIENCE {
-                *self.stall.lock() = Some((Instant::now(), before));
+        may_block(|| block_on(read, timeout)).unwrap_or_else(|| {
+            if timeout >= ARCHIVE_READ_TIMEOUT {
+                *self.last_stall.lock() = Some((Instant::now(), progress_before));
             }
-            Err(unanswered())
+            Err(archive_timeout_error())
         })
     }
 }
 
-pub(crate) fn unanswered() -> io::Error {
+pub(crate) fn archive_timeout_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::TimedOut,
         "no answer in time: try again, or see `mqadmin archive describe`",
@@ -83,14 +89,14 @@ pub(crate) fn unanswered() -> io::Error {
 }
 
 /// Unlike the runtime's `block_on`, this works on any thread, and while the runtime shuts down.
-fn block_on<F: Future>(mut future: Pin<&mut F>, patience: Duration) -> Option<F::Output> {
-    let begun = Instant::now();
+fn block_on<F: Future>(mut future: Pin<&mut F>, timeout: Duration) -> Option<F::Output> {
+    let started = Instant::now();
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Some(output);
         }
-        thread::park_timeout(patience.checked_sub(begun.elapsed())?);
+        thread::park_timeout(timeout.checked_sub(started.elapsed())?);
     }
 }
 

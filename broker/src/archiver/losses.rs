@@ -154,7 +154,7 @@ impl Archiver {
         let starts = self.archive_starts(topic);
         if missing.is_empty() && !self.reads.holes().contains_key(topic) {
             // An interrupted adoption or a repaired journal can leave a hole that no reader has met yet.
-            let live = self.reads.live(topic, &listed).segments;
+            let live = self.reads.unexpired(topic, &listed).segments;
             if self.tally(topic, live, starts.clone()).await?.in_holes == 0 {
                 return Ok(0);
             }
@@ -166,7 +166,7 @@ impl Archiver {
         let tally = self
             .tally(
                 topic,
-                self.reads.live(topic, &entry.segments).segments,
+                self.reads.unexpired(topic, &entry.segments).segments,
                 starts,
             )
             .await?;

@@ -162,7 +162,7 @@ impl Archiver {
             .fold(note.gone_below, i64::max);
         // The note may come from a former owner, whose log went further.
         note.gone_below = gone.max(note.purged.below).min(first_listed);
-        let live = self.reads.live(topic, &entry.segments).segments;
+        let live = self.reads.unexpired(topic, &entry.segments).segments;
         note.boundary_segments = live
             .first()
             .into_iter()

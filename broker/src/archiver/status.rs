@@ -72,7 +72,7 @@ impl Archiver {
 
     pub(super) fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicRetention {
         let listed = self.archived.segments(topic);
-        let segments = self.reads.live(topic, &listed).segments;
+        let segments = self.reads.unexpired(topic, &listed).segments;
         let entry = self.entry(topic);
         let floors = &self.log.tables().floors;
         let counts = entry.queues.iter().map(|(&id, offsets)| {

@@ -42,7 +42,7 @@ impl Archiver {
             .retain(|topic| topic.as_str() >= position.0 && only.is_none_or(|only| only == topic));
         for topic in topics {
             let listed = self.archived.segments(&topic);
-            let live = self.reads.live(&topic, &listed).segments;
+            let live = self.reads.unexpired(&topic, &listed).segments;
             let (done, rest) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
@@ -143,7 +143,7 @@ impl Archiver {
             let name = segment.name(&topic);
             if self
                 .reads
-                .live(&topic, &self.archived.segments(&topic))
+                .unexpired(&topic, &self.archived.segments(&topic))
                 .segments
                 .contains(&segment)
             {

@@ -15,7 +15,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         return Ok(());
     }
     let is_failing = status.trouble.is_some() || broker.archive_reads.failure().is_some();
-    let reads = broker.archive_reads.figures();
+    let reads = broker.archive_reads.stats();
     for (name, help, gauge) in [
         (
             "minimq_archive_failing",

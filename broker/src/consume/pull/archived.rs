@@ -9,7 +9,7 @@ use minimq_store::internal::Seam;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
-use crate::archive_reads::{PATIENCE, failed};
+use crate::archive_reads::{ARCHIVE_READ_TIMEOUT, archive_read_error};
 use crate::base::spawn;
 
 use super::Pulls;
@@ -37,12 +37,12 @@ impl Plan {
     }
 
     async fn read_from_archive(&self, pulls: &Pulls) -> Result<Got, ReadError> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + ARCHIVE_READ_TIMEOUT;
         loop {
             let loaded = pulls
                 .archive_reads
                 .load(&self.topic, self.queue_id, self.offset, until);
-            loaded.await.map_err(failed)?;
+            loaded.await.map_err(archive_read_error)?;
             match self.read(pulls, Blocking::Refused) {
                 Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {}
                 got => return got,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::archive_reads::PATIENCE;
+use crate::archive_reads::ARCHIVE_READ_TIMEOUT;
 
 use super::queue_ref::QueueRef;
 
@@ -22,11 +22,11 @@ impl ArchiveLoads {
     pub(super) fn may_wait(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first, last) = self.tried.entry(read).or_insert((now, now));
-        if now - *last >= PATIENCE {
+        if now - *last >= ARCHIVE_READ_TIMEOUT {
             *first = now;
         }
         *last = now;
-        let may_wait = now - *first < PATIENCE;
+        let may_wait = now - *first < ARCHIVE_READ_TIMEOUT;
         if may_wait {
             self.awaited.get_or_insert(read);
         }
@@ -34,7 +34,8 @@ impl ArchiveLoads {
     }
 
     pub(super) fn take_awaited(&mut self) -> Option<(QueueRef, i64)> {
-        self.tried.retain(|_, (_, last)| last.elapsed() < PATIENCE);
+        self.tried
+            .retain(|_, (_, last)| last.elapsed() < ARCHIVE_READ_TIMEOUT);
         self.awaited.take()
     }
 }

@@ -11,7 +11,7 @@ use minimq_store::internal::Seam;
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
-use crate::archive_reads::{failed, unanswered};
+use crate::archive_reads::{archive_read_error, archive_timeout_error};
 use crate::base::{Refusal, may_block};
 use crate::selector::PullFilter;
 use crate::selector::stored_bits::Wanted;
@@ -67,7 +67,7 @@ impl GroupWorker {
                 if self.archive_loads.lock().may_wait((id, offset)) {
                     return Ok(None);
                 }
-                Err(failed(unanswered()).into())
+                Err(archive_read_error(archive_timeout_error()).into())
             }
             Err(ReadError::WouldBlock) => may_block(|| get(Blocking::Allowed)),
             other => other,

@@ -165,7 +165,7 @@ impl Search<'_> {
                 log: 0..log_start,
                 max: self.room() + 1,
             };
-            match archive.with_key_within(time_left, topic, query) {
+            match archive.find_by_key_within(time_left, topic, query) {
                 Ok(records) => (records.into_iter().rev())
                     .filter_map(|record| MessageView::parse(record).ok())
                     .try_for_each(|record| self.add(record))?,

@@ -89,7 +89,7 @@ fn archived(
         log: 0..end,
         max: max.saturating_sub(local.records.len()),
     };
-    match broker.archive_reads.with_key(header.topic, query) {
+    match broker.archive_reads.find_by_key(header.topic, query) {
         // The limit of segments cuts an answer short, as the limit of messages does.
         Err(StoreError::Io { source, .. })
             if source.kind() == io::ErrorKind::QuotaExceeded && !local.records.is_empty() =>
